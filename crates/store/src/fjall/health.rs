@@ -12,7 +12,11 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     DiskProblem, Purpose, StorageError,
-    fjall::{check::suspect, engine::reason},
+    fjall::{
+        check::suspect,
+        engine::reason,
+        reserve::{Needs, Reserve},
+    },
     problem::explain,
 };
 
@@ -22,40 +26,8 @@ const LOG_TARGET: &str = "dynkv_node::storage::fjall::health";
 /// busy ones a few hundred.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
-/// The free space that is kept for deletes, repairs and compactions: this part of the disk, and at
-/// most this many bytes. The unflushed memtables are added, because their files are yet to be
-/// written. Up to the limit, so are the files of hints: the engine compacts those without looking
-/// at the free space, and fails if that runs out.
-const RESERVE_PART: u64 = 10;
-const RESERVE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-
-/// No merge takes the last bytes: this part of the reserve, and at most this many. Deletes go on in
-/// them until the merge has noticed the shortage and has removed its files.
-const LAST_PART: u64 = 8;
-const LAST_BYTES_MAX: u64 = 16 * 1024 * 1024;
-
 /// Written and synced to find out whether a disk accepts writes.
 const TEST_BYTES: usize = 64 * 1024;
-
-/// The free space that a merge may use.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Budget {
-    /// Only the space beyond the reserve.
-    Spare,
-    /// Also the reserve, except its last bytes. For sweeps, which free more than they write, and
-    /// for merges without which deletes would stop.
-    Reserve,
-}
-
-/// The bytes that the store is yet to write, even if it accepts no new values.
-pub(super) struct Needs {
-    /// The size of all memtables.
-    pub(super) unflushed_bytes: u64,
-    /// The size of the files of hints.
-    pub(super) hint_bytes: u64,
-    /// The output of the merges without which deletes would stop.
-    pub(super) urgent_bytes: u64,
-}
 
 pub(super) struct Health {
     opened: Instant,
@@ -66,9 +38,11 @@ pub(super) struct Health {
     slack_ms: AtomicU64,
     backlog_percent: AtomicU8,
     free_bytes: AtomicU64,
-    reserve_bytes: AtomicU64,
-    /// The part of the reserve that no merge may use.
-    last_bytes: AtomicU64,
+    /// What running merges have written. They free about as much when they end.
+    borrowed_bytes: AtomicU64,
+    reserve: Mutex<Reserve>,
+    /// When the running sweep began, and how long it is expected to take.
+    sweep: Mutex<Option<(Instant, Duration)>>,
     failure: Mutex<Option<DiskProblem>>,
     /// The size of an imagined disk that holds only the store.
     #[cfg(test)]
@@ -83,8 +57,9 @@ impl Health {
             slack_ms: AtomicU64::new(0),
             backlog_percent: AtomicU8::new(0),
             free_bytes: AtomicU64::new(u64::MAX),
-            reserve_bytes: AtomicU64::new(0),
-            last_bytes: AtomicU64::new(0),
+            borrowed_bytes: AtomicU64::new(0),
+            reserve: Mutex::default(),
+            sweep: Mutex::new(None),
             failure: Mutex::new(None),
             #[cfg(test)]
             disk_bytes: Mutex::new(None),
@@ -156,21 +131,27 @@ impl Health {
 
     pub(super) fn check_space(&self, purpose: Purpose) -> Result<(), DiskProblem> {
         let free_bytes = self.free_bytes();
-        let reserve_bytes = self.reserve_bytes.load(Ordering::Relaxed);
+        let reserve = self.reserve();
         let needed = match purpose {
-            Purpose::NewValue => reserve_bytes,
-            Purpose::Repair => reserve_bytes / 2,
+            Purpose::NewValue => reserve.for_new_values(),
+            Purpose::Repair => reserve.for_repairs(),
         };
         if free_bytes >= needed {
             return Ok(());
         }
-        Err(DiskProblem::NearlyFull { free_bytes, reserve_bytes })
+        Err(DiskProblem::NearlyFull { free_bytes, reserve_bytes: reserve.for_new_values() })
     }
 
-    /// The margin is as large as the reserve of an empty store.
+    /// Whether new values are refused.
+    pub(super) fn is_full(&self) -> bool {
+        self.check_space(Purpose::NewValue).is_err()
+    }
+
+    /// The margin is as large as the base of the reserve.
     pub(super) fn has_spare_space(&self, directory: &Path) -> bool {
-        let reserve = self.reserve_bytes.load(Ordering::Relaxed);
-        self.space(directory).is_none_or(|(free, total)| free >= reserve + reserve_bytes(total, 0))
+        let reserve = self.reserve();
+        let needed = reserve.for_new_values() + reserve.base_bytes;
+        self.space(directory).is_none_or(|(free, _)| free >= needed)
     }
 
     pub(super) fn problem(&self) -> Option<DiskProblem> {
@@ -181,22 +162,53 @@ impl Health {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// The free space that a merge with this budget must leave.
-    pub(super) fn kept_bytes(&self, budget: Budget) -> u64 {
-        match budget {
-            Budget::Spare => self.reserve_bytes.load(Ordering::Relaxed),
-            Budget::Reserve => self.last_bytes.load(Ordering::Relaxed),
-        }
+    pub(super) fn reserve(&self) -> Reserve {
+        *self.reserve.lock()
     }
 
-    /// Takes note of the free space.
-    pub(super) fn measure(&self, directory: &Path, needs: &Needs) {
+    /// Takes note of the free space. `needs` gets the size of the disk.
+    pub(super) fn measure(&self, directory: &Path, needs: impl FnOnce(u64) -> Needs) {
         let Some((free, total)) = self.space(directory) else { return };
-        let last = (reserve_bytes(total, 0) / LAST_PART).min(LAST_BYTES_MAX);
-        let reserve = reserve_bytes(total, needs.hint_bytes).max(last + needs.urgent_bytes);
+        let reserve = Reserve::new(total, &needs(total));
         self.free_bytes.store(free, Ordering::Relaxed);
-        self.reserve_bytes.store(reserve + needs.unflushed_bytes, Ordering::Relaxed);
-        self.last_bytes.store(last + needs.unflushed_bytes, Ordering::Relaxed);
+        *self.reserve.lock() = reserve;
+    }
+
+    /// Counts a commit until the next measurement. A fast writer could use up a small reserve in
+    /// that time.
+    pub(super) fn note_commit(&self, bytes: u64) {
+        // The bytes go to the journal, and later to a table.
+        let less = |free: u64| (free < u64::MAX).then(|| free.saturating_sub(2 * bytes));
+        let _ = self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+    }
+
+    /// Counts bytes that a merge has written, until it gives them back.
+    pub(super) fn borrow(&self, bytes: u64) {
+        self.borrowed_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn give_back(&self, bytes: u64) {
+        self.borrowed_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Runs a sweep that should take about so long. Writes to a full disk [pause](Health::pause)
+    /// meanwhile.
+    pub(super) fn during_sweep<T>(&self, expected: Duration, sweep: impl FnOnce() -> T) -> T {
+        *self.sweep.lock() = Some((Instant::now(), expected));
+        let result = sweep();
+        *self.sweep.lock() = None;
+        result
+    }
+
+    /// How long a commit of `bytes` must wait, so that deletes do not outrun a sweep.
+    pub(super) fn pause(&self, bytes: u64) -> Duration {
+        let Some((begun, expected)) = *self.sweep.lock() else { return Duration::ZERO };
+        let reserve = self.reserve();
+        let free = self.free_bytes().saturating_add(self.borrowed_bytes.load(Ordering::Relaxed));
+        if free >= reserve.for_new_values() {
+            return Duration::ZERO;
+        }
+        reserve.pause(bytes, free, expected.max(begun.elapsed()))
     }
 
     fn space(&self, directory: &Path) -> Option<(u64, u64)> {
@@ -228,10 +240,6 @@ impl Health {
         self.set_failed(DiskProblem::Failed { reason: reason.clone(), can_reopen: false });
         Err(StorageError::Failed { reason })
     }
-}
-
-fn reserve_bytes(disk_bytes: u64, hint_bytes: u64) -> u64 {
-    (disk_bytes / RESERVE_PART + hint_bytes).min(RESERVE_BYTES_MAX)
 }
 
 /// Writes a file into `directory`, syncs it and deletes it.
@@ -266,20 +274,15 @@ mod tests {
     fn repairs_may_use_half_of_the_reserve() {
         let health = Health::new();
         assert_eq!(health.problem(), None, "nothing is measured yet");
-        health.reserve_bytes.store(100, Ordering::Relaxed);
+        let needs = Needs { journal_bytes: u64::MAX, ..Needs::default() };
+        *health.reserve.lock() = Reserve::new(1000 << 20, &needs);
         for (free, new_value, repair) in [(100, true, true), (99, false, true), (49, false, false)]
         {
-            health.free_bytes.store(free, Ordering::Relaxed);
+            health.free_bytes.store(free << 20, Ordering::Relaxed);
             assert_eq!(health.check_space(Purpose::NewValue).is_ok(), new_value);
             assert_eq!(health.check_space(Purpose::Repair).is_ok(), repair);
             assert_eq!(health.refuses_all(), None, "deletes are accepted");
         }
-    }
-
-    #[test]
-    fn small_disk_keeps_room_to_compact_its_hints() {
-        assert_eq!([0, 100].map(|hints| reserve_bytes(400 << 20, hints << 20) >> 20), [40, 140]);
-        assert_eq!(reserve_bytes(100 << 30, 4 << 30), RESERVE_BYTES_MAX);
     }
 
     #[test]

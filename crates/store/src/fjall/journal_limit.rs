@@ -145,7 +145,9 @@ impl JournalLimit {
         let files = Files::list(&self.levels.directory);
         self.size.note(files.bytes);
         // The last quarter is for the writes that arrive during the flushes.
-        let bytes = (self.size.bytes_max / 4 * 3).max(ONE_JOURNAL_BYTES);
+        let usual = (self.size.bytes_max / 4 * 3).max(ONE_JOURNAL_BYTES);
+        // The reserve has room for one journal.
+        let bytes = if self.levels.health.is_full() { ONE_JOURNAL_BYTES } else { usual };
         let Some(oldest) = files.oldest_beyond(bytes) else { return };
         let was_just_tried =
             |(journal, at): &(PathBuf, Instant)| *journal == oldest && at.elapsed() < RETRY_PERIOD;

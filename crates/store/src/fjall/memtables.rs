@@ -4,7 +4,12 @@
 //! queues a request for that. During a long compaction the memtable would grow without limit. With
 //! 1,000 requests, the worker would block for good on its own queue.
 
-use std::{cell::Cell, path::Path, thread::sleep, time::Duration};
+use std::{
+    cell::Cell,
+    path::Path,
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 use bytes::Buf;
 use fjall::{AbstractTree, PersistMode, SeqNo};
@@ -42,13 +47,15 @@ impl Memtables {
         Memtables { options, overdue: Cell::new(0) }
     }
 
-    /// Delays a commit of `bytes` according to the backlog, and seals overdue memtables.
+    /// Delays a commit of `bytes` according to the backlog and the room on the disk, and seals
+    /// overdue memtables.
     pub(super) fn make_room(
         &self,
         engine: &Engine,
         health: &Health,
         bytes: u64,
     ) -> fjall::Result<()> {
+        wait_for_sweep(health, bytes);
         let mut backlog = self.measure(engine, health);
         let pause = PAUSE_PER_MEMTABLE.mul_f64(backlog * bytes as f64 / self.limit(Space::Records));
         sleep(pause.min(PAUSE_MAX));
@@ -95,6 +102,19 @@ impl Memtables {
 
     fn limit(&self, space: Space) -> f64 {
         self.options.memtable_bytes_of(space).max(1) as f64
+    }
+}
+
+/// Keeps a commit of `bytes` from taking the room of a sweep. The pause shrinks as space returns.
+fn wait_for_sweep(health: &Health, bytes: u64) {
+    let mut pause = health.pause(bytes);
+    if pause.is_zero() {
+        return;
+    }
+    let begun = Instant::now();
+    while !pause.is_zero() {
+        sleep(pause.min(PAUSE_MAX));
+        pause = health.pause(bytes).saturating_sub(begun.elapsed());
     }
 }
 

@@ -1,10 +1,10 @@
 //! Merges and sweeps of the real engine.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use rand::{prelude::*, rngs::StdRng};
 
-use super::{health::Budget, merges::LAST, tests::open_with, *};
+use super::{merges::LAST, reserve::Budget, tests::open_with, *};
 use crate::write_durably;
 
 pub(super) fn store_of(storage: &FjallStorage) -> Arc<Store> {
@@ -191,8 +191,7 @@ async fn concurrent_merges_and_restarts_change_no_value() {
             threads.push(std::thread::spawn(move || match step % 20 {
                 0 => store.sweep().unwrap(),
                 _ => {
-                    let emptied = BTreeSet::new();
-                    assert!(levels.sink(Space::Records, level, emptied, Budget::Spare, |all| all));
+                    assert!(levels.sink(Space::Records, level, Budget::Spare, |all| all));
                 }
             }));
             if threads.len() > 8 {
@@ -218,7 +217,8 @@ async fn abandoned_merge_loses_nothing() {
         storage.flush(Space::Records);
     }
     let (records_before, keyspace) = (records(&*storage.view().unwrap()), storage.engine().records);
-    merge_hook::Hook::new(&keyspace.tree, LAST, BTreeSet::new(), || true, storage.outlook.clone())
+    let files = new_files::NewFiles::new(&keyspace.tree, storage.health.clone(), || true);
+    merge_hook::Hook { files, outlook: storage.outlook.clone() }
         .during(|| keyspace.major_compact())
         .unwrap_err();
     drop((keyspace, storage));

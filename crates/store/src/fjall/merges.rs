@@ -1,13 +1,15 @@
-//! Compacts the large key spaces: a full level is merged into the next one, as a whole.
+//! Compacts the large key spaces: a full level is merged into the next one.
 //!
 //! Invariant: of two entries for a key, the newer one is in the higher level. A merge keeps it,
-//! because it takes all tables of two adjacent levels and holds the locks of both. Without the
-//! locks, level 1 could move into an empty level 2 just as another merge fills it.
+//! because it takes two adjacent levels and holds the locks of both. Without the locks, level 1
+//! could move into an empty level 2 just as another merge fills it.
+//!
+//! The engine merges two levels as a whole. If the disk lacks the room for that, the store merges
+//! them [in parts](super::parts).
 //!
 //! Each merge has a thread of its own, so a long one delays neither flushes nor short ones.
 
 use std::{
-    collections::BTreeSet,
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
@@ -27,10 +29,12 @@ use crate::{
     Space,
     fjall::{
         engine::{Engine, join, spawn},
-        health::{Budget, Health},
+        health::Health,
         layout::LARGE,
-        merge_hook::{Hook, Stopped},
+        merge_hook::Hook,
+        new_files::{NewFiles, Stopped},
         reader::Outlook,
+        reserve::Budget,
     },
 };
 
@@ -40,7 +44,7 @@ const LOG_TARGET: &str = "dynkv_node::storage::fjall::merges";
 pub(super) const LAST: usize = 6;
 
 /// Level 0 is full with so many flushed tables.
-pub(super) const FLUSHES_MAX: usize = 6;
+const FLUSHES_MAX: usize = 6;
 
 /// Level 1 is full at this size, and each further level at [`GROWTH`] times that of the last.
 const LEVEL_BYTES: u64 = 24 * 1024 * 1024;
@@ -110,39 +114,32 @@ impl Levels {
         self.bytes(space, level) + self.bytes(space, level + 1)
     }
 
-    /// The budget for the merge of a level, if that merge is due and fits.
+    /// The budget for the merge of a level, if that merge is due and may fit.
     fn due(&self, space: Space, level: usize) -> Option<Budget> {
-        if level > 0 {
-            let is_full = self.bytes(space, level) >= LEVEL_BYTES * GROWTH.pow(level as u32 - 1);
-            let is_due = is_full && self.fits(self.input_bytes(space, level), Budget::Spare);
-            return is_due.then_some(Budget::Spare);
-        }
-        let fits = || self.has_free(self.input_bytes(space, 0), Budget::Reserve);
-        (self.is_urgent(space) && fits()).then_some(Budget::Reserve)
+        let (is_full, budget) = if level == 0 {
+            // In the end, even deletes would wait for this merge.
+            (self.engine.keyspace(space).l0_table_count() >= FLUSHES_MAX, Budget::Reserve)
+        } else {
+            (self.bytes(space, level) >= LEVEL_BYTES * GROWTH.pow(level as u32 - 1), Budget::Spare)
+        };
+        (is_full && self.room_of_level(level, budget) > 0).then_some(budget)
     }
 
-    /// Merges a level into the next one, and moves live values out of the blob files `emptied`.
+    /// Merges a level into the next one. Returns whether the merge is done.
     ///
-    /// `writes` gets the size of the input, and returns how much the merge may write. Returns
-    /// whether the merge is done. After an error of the disk or the engine, the store has failed.
+    /// `writes` gets the size of some input, and returns how much a merge of it may write.
     pub(super) fn sink(
         self: &Arc<Self>,
         space: Space,
         level: usize,
-        emptied: BTreeSet<u64>,
         budget: Budget,
-        writes: impl FnOnce(u64) -> u64,
+        writes: impl Fn(u64) -> u64,
     ) -> bool {
         let tree = &self.engine.keyspace(space).tree;
-        let merge = || {
-            // The lower lock first: it may be held for minutes.
-            let locks = &self.locks[space as usize];
-            let _locked = (locks[level + 1].lock(), locks[level].lock());
-            let bytes = writes(self.input_bytes(space, level));
-            // Writes wait for merges of level 0, so these do not give way to longer ones.
-            let fits =
-                if level == 0 { self.has_free(bytes, budget) } else { self.fits(bytes, budget) };
-            if self.has_ended() || !fits {
+        // The lower lock first: it may be held for minutes.
+        self.merge(space, &[level + 1, level], || {
+            let room = self.room_of_level(level, budget);
+            if room == 0 {
                 return Ok(false);
             }
             let unused = self.engine.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
@@ -152,16 +149,38 @@ impl Levels {
                 tree.compact(Arc::new(MoveDown(from, to)), unused)?;
                 return Ok(true);
             }
-            let _promise = Promise::new(&self.promised_bytes, bytes);
-            self.hook(space, level + 1, emptied, budget)
+            let bytes = self.input_bytes(space, level);
+            // Half of the reserve stays for deletes. And the engine's tables may be too large for
+            // the sweeps of a small disk.
+            let fits = bytes <= (room / 2).max(self.room_of_level(level, Budget::Spare));
+            if !fits || !self.health.reserve().is_small_file(bytes) {
+                return self.sink_in_parts(space, level, budget, writes);
+            }
+            let _promise = self.promise(bytes);
+            self.hook(space, budget)
                 .during(|| tree.compact(Arc::new(PullDown(from, to)), unused))?;
             // An idle store would keep the old files.
             if level > 1 || !self.has_free(bytes, Budget::Spare) {
                 self.engine.release_old_versions()?;
             }
             Ok(true)
+        })
+    }
+
+    /// Runs a merge with the locks of these levels. Returns whether the merge is done. After an
+    /// error of the disk or the engine, the store has failed.
+    pub(super) fn merge(
+        &self,
+        space: Space,
+        levels: &[usize],
+        merge: impl FnOnce() -> fjall::Result<bool>,
+    ) -> bool {
+        let locked = || {
+            let _locked =
+                Vec::from_iter(levels.iter().map(|it| self.locks[space as usize][*it].lock()));
+            if self.has_ended() { Ok(false) } else { merge() }
         };
-        let merged = catch_unwind(AssertUnwindSafe(|| self.clean_up(space, merge())));
+        let merged = catch_unwind(AssertUnwindSafe(|| self.clean_up(space, locked())));
         if let Ok(Ok(is_done)) = merged {
             return is_done;
         }
@@ -187,9 +206,8 @@ impl Levels {
         }
         let merged = {
             let _locked = self.locks[space as usize][LAST].lock();
-            let _promise = Promise::new(&self.promised_bytes, bytes);
-            self.hook(space, LAST, BTreeSet::new(), budget)
-                .during(|| self.engine.keyspace(space).major_compact())
+            let _promise = self.promise(bytes);
+            self.hook(space, budget).during(|| self.engine.keyspace(space).major_compact())
         };
         if let Err(error) = &merged
             && is_disk_full(error)
@@ -199,22 +217,19 @@ impl Levels {
         self.clean_up(space, merged.map(|()| true))
     }
 
-    fn hook(
-        self: &Arc<Self>,
-        space: Space,
-        level: usize,
-        emptied: BTreeSet<u64>,
-        budget: Budget,
-    ) -> Hook {
+    fn hook(self: &Arc<Self>, space: Space, budget: Budget) -> Hook {
+        Hook { files: self.new_files(space, budget), outlook: self.outlook.clone() }
+    }
+
+    pub(super) fn new_files(self: &Arc<Self>, space: Space, budget: Budget) -> NewFiles {
         let levels = self.clone();
         let must_stop = move || levels.has_ended() || !levels.has_free(0, budget);
-        Hook::new(
-            &self.engine.keyspace(space).tree,
-            level,
-            emptied,
-            must_stop,
-            self.outlook.clone(),
-        )
+        NewFiles::new(&self.engine.keyspace(space).tree, self.health.clone(), must_stop)
+    }
+
+    pub(super) fn promise(&self, bytes: u64) -> Promise<'_> {
+        self.promised_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Promise { promised_bytes: &self.promised_bytes, bytes }
     }
 
     /// Removes the files of a stopped merge, which then only counts as not done.
@@ -261,16 +276,9 @@ fn is_disk_full(error: &fjall::Error) -> bool {
 }
 
 /// Counts the output of a merge as promised while the merge runs.
-struct Promise<'a> {
+pub(super) struct Promise<'a> {
     promised_bytes: &'a AtomicU64,
     bytes: u64,
-}
-
-impl Promise<'_> {
-    fn new(promised_bytes: &AtomicU64, bytes: u64) -> Promise<'_> {
-        promised_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Promise { promised_bytes, bytes }
-    }
 }
 
 impl Drop for Promise<'_> {
@@ -301,7 +309,7 @@ impl Merges {
                 {
                     let levels = self.levels.clone();
                     let merge = move || {
-                        levels.sink(space, level, BTreeSet::new(), budget, |all| all);
+                        levels.sink(space, level, budget, |all| all);
                     };
                     *thread = spawn("dynkv-merge", merge).ok();
                 }

@@ -6,6 +6,7 @@
 
 mod check;
 mod create;
+mod draft;
 mod engine;
 mod health;
 mod journal;
@@ -21,15 +22,23 @@ mod merge_hook;
 mod merge_tests;
 mod merges;
 mod monitor;
+mod new_files;
 mod options;
+mod part;
+#[cfg(test)]
+mod part_tests;
+mod parts;
+mod pointer;
 mod queue;
 mod reader;
 mod reclaim;
 mod remains;
+mod reserve;
 mod rewrite;
 mod room;
 #[cfg(test)]
 mod room_tests;
+mod run_writer;
 mod synced;
 mod testing;
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! [markers](super::markers) and [rewrites](super::rewrite) the store, one job at a time.
 
 use std::{
+    collections::BTreeSet,
     fs,
     sync::{
         Arc,
@@ -15,19 +16,19 @@ use std::{
 };
 
 use fjall::{AbstractTree, Keyspace};
-use lsm_tree::blob_tree::FragmentationMap;
+use lsm_tree::{Table, blob_tree::FragmentationMap};
 use parking_lot::Mutex;
 
 use crate::{
-    Purpose, Space,
+    Space,
     fjall::{
         engine::{join, journal_bytes, spawn},
-        health::Budget,
         journal_limit::{ONE_JOURNAL_BYTES, release_oldest},
         layout::LARGE,
         live::LiveBytes,
         markers::Markers,
         merges::{LAST, Levels},
+        reserve::Budget,
         rewrite::Rewrites,
     },
 };
@@ -45,10 +46,13 @@ const DEAD_BYTES_MIN_IF_FULL: u64 = 4 * MIB;
 
 /// How stale a blob file must be to be rewritten, usually and while the disk is nearly full.
 const STALE_PERCENT: u64 = 25;
-const STALE_PERCENT_IF_FULL: u64 = 5;
+const STALE_PERCENT_IF_FULL: u64 = 2;
 
 /// A pass copies at most this part of the live data, which bounds its need for space.
 const PASSES: u64 = 6;
+
+/// About how many bytes of tables a sweep merges in a second.
+const SWEPT_BYTES_PER_S: u64 = 50 * MIB;
 
 /// Where the engine compacts by itself, larger key spaces are left to it. It writes no other files
 /// during a full compaction, so the node would have to wait for its end.
@@ -64,9 +68,6 @@ const MARKERS_PAUSE_MIN: Duration = Duration::from_secs(2);
 
 /// Where the engine compacts by itself, markers are removed only from key spaces up to this size.
 const MARKERS_FILE_BYTES_MAX: u64 = 64 * MIB;
-
-/// About the size of a marker in a table.
-const MARKER_BYTES: u64 = 32;
 
 /// How often a merge without room waits for the deletion of merged files, and how long each time.
 const ROOM_WAITS: u32 = 6;
@@ -89,8 +90,13 @@ pub(super) struct Store {
     pub(super) rewrites: Arc<Rewrites>,
     /// When markers may be removed again.
     markers_at: Mutex<Instant>,
+    /// When a sweep that has lacked room may be repeated.
+    retry_at: Mutex<Instant>,
     /// What the latest sweep could not remove, such as the current journal.
     left_bytes: AtomicU64,
+    /// The [replaced](LiveBytes::replaced) bytes when the latest complete sweep of a full disk
+    /// began.
+    swept_bytes: Mutex<Option<u64>>,
 }
 
 impl Reclaimer {
@@ -123,14 +129,18 @@ impl Reclaimer {
     }
 
     fn is_sweep_due(&mut self) -> bool {
-        if Instant::now() < self.next {
+        if self.store.levels.health.refuses_all().is_some() {
             return false;
         }
-        self.next = Instant::now() + PERIOD;
+        let now = Instant::now();
         let live = self.store.live.get();
-        let has_shrunk = live == self.live_bytes && live < self.peak_bytes;
-        let is_due = self.store.is_worth_sweeping(has_shrunk);
-        self.live_bytes = live;
+        let mut is_due = now >= *self.store.retry_at.lock() && self.store.needs_sweep();
+        if now >= self.next {
+            self.next = now + PERIOD;
+            let has_shrunk = live == self.live_bytes && live < self.peak_bytes;
+            is_due |= self.store.is_worth_sweeping(has_shrunk);
+            self.live_bytes = live;
+        }
         self.peak_bytes = if is_due { live } else { live.max(self.peak_bytes) };
         is_due
     }
@@ -160,35 +170,64 @@ impl Store {
         rewrites: Arc<Rewrites>,
     ) -> Arc<Store> {
         let markers_at = Mutex::new(Instant::now());
+        let retry_at = Mutex::new(Instant::now());
         let left_bytes = AtomicU64::new(0);
-        Arc::new(Store { levels, live, markers, rewrites, markers_at, left_bytes })
+        let swept_bytes = Mutex::new(None);
+        Arc::new(Store {
+            levels,
+            live,
+            markers,
+            rewrites,
+            markers_at,
+            retry_at,
+            left_bytes,
+            swept_bytes,
+        })
     }
 
-    fn is_full(&self) -> bool {
-        self.levels.health.check_space(Purpose::NewValue).is_err()
+    fn file_bytes(&self) -> u64 {
+        self.levels.engine.keyspaces().map(Keyspace::disk_space).sum()
     }
 
     fn dead_bytes(&self) -> u64 {
-        let file_bytes: u64 = self.levels.engine.keyspaces().map(Keyspace::disk_space).sum();
-        (file_bytes + journal_bytes(&self.levels.directory)).saturating_sub(self.live.get())
+        (self.file_bytes() + journal_bytes(&self.levels.directory)).saturating_sub(self.live.get())
+    }
+
+    /// Whether the disk is full, and a sweep would return space.
+    fn needs_sweep(&self) -> bool {
+        let health = &self.levels.health;
+        if !health.is_full() || !self.levels.engine.has_blobs() {
+            return false;
+        }
+        let live = self.live.get();
+        // Deletes must not use up their room before the sweep begins.
+        let worth = DEAD_BYTES_MIN_IF_FULL.max(live / 100).min(health.reserve().for_deletes() / 4);
+        let swept = *self.swept_bytes.lock();
+        // Only the sizes show what was replaced before the start.
+        let dead = self.file_bytes().saturating_sub(live);
+        self.live.replaced() > swept.unwrap_or(0) + worth
+            || swept.is_none() && dead > worth.max(live / 20)
     }
 
     /// `has_shrunk`: whether the data has become less, and no longer changes. Then no later write
     /// would bring the dead bytes to the usual limit.
     fn is_worth_sweeping(&self, has_shrunk: bool) -> bool {
-        let (live, dead) = (self.live.get(), self.dead_bytes());
-        let (tolerated, worth) = match self.is_full() {
-            true => (live / 20, DEAD_BYTES_MIN_IF_FULL.max(live / 100)),
-            false if has_shrunk => (0, DEAD_BYTES_MIN.max(live / 10)),
-            false => (live.min(live / 3 + 128 * MIB), DEAD_BYTES_MIN.max(live / 10)),
+        let Levels { engine, health, .. } = &*self.levels;
+        let live = self.live.get();
+        let dead = self.dead_bytes();
+        let least = if health.is_full() { DEAD_BYTES_MIN_IF_FULL } else { DEAD_BYTES_MIN };
+        let tolerated = if !engine.has_blobs() {
+            live
+        } else if has_shrunk {
+            0
+        } else {
+            live.min(live / 3 + 128 * MIB)
         };
         // The engine may have deleted a journal since.
         let left = self.left_bytes.fetch_min(dead, Ordering::Relaxed).min(dead);
-        let Levels { engine, health, .. } = &*self.levels;
-        dead >= left + worth
-            && dead >= if engine.has_blobs() { tolerated } else { live }
-            && self.levels.fits(live.min(self.levels.table_bytes(Space::Records)), Budget::Reserve)
-            && health.refuses_all().is_none()
+        let tables = live.min(self.levels.table_bytes(Space::Records));
+        dead >= tolerated.max(left + least.max(live / 10))
+            && self.levels.fits(self.levels.room_for_merge(Space::Records, tables), Budget::Reserve)
     }
 
     /// About the size of these key spaces' tables after a flush and a merge of all levels.
@@ -202,11 +241,12 @@ impl Store {
     pub(super) fn with_costly_markers(&self) -> Vec<Space> {
         let Levels { engine, health, .. } = &*self.levels;
         let may_run = Instant::now() >= *self.markers_at.lock() && health.refuses_all().is_none();
+        let room = |space| self.levels.room_for_merge(space, self.merged_bytes(&[space]));
         let is_due = |space: &Space| {
             self.markers.are_worth_a_merge(engine, *space)
                 && (self.levels.has_own_merges(*space)
                     || engine.keyspace(*space).disk_space() <= MARKERS_FILE_BYTES_MAX)
-                && self.levels.fits(self.merged_bytes(&[*space]), Budget::Spare)
+                && self.levels.fits(room(*space), Budget::Spare)
         };
         Space::ALL.into_iter().filter(|space| may_run && is_due(space)).collect()
     }
@@ -251,23 +291,14 @@ impl Store {
         Ok(())
     }
 
-    /// Merges a level into the next one, and empties these blob files. Returns whether there was
-    /// room.
-    pub(super) fn sink(
-        &self,
-        space: Space,
-        level: usize,
-        emptied: &[StaleFile],
-        budget: Budget,
-    ) -> fjall::Result<bool> {
+    /// Merges a level into the next one. Returns whether there was room.
+    fn sink(&self, space: Space, level: usize, budget: Budget) -> fjall::Result<bool> {
         let levels = &self.levels;
-        let markers = levels.engine.keyspace(space).tree.tombstone_count();
-        let kept_markers = if level + 1 == LAST { 0 } else { markers };
-        let moved: u64 = emptied.iter().map(|file| file.live_bytes).sum();
-        let writes = |input: u64| input.min(self.live.get() + kept_markers * MARKER_BYTES) + moved;
-        self.wait_for_room(writes(levels.input_bytes(space, level)), budget)?;
-        let numbers = emptied.iter().map(|file| file.number).collect();
-        Ok(levels.sink(space, level, numbers, budget, writes))
+        // A guess, for tables that are larger than the room. A wrong one only stops the merge.
+        let live_part = (self.live.get() as f64 / self.file_bytes().max(1) as f64).min(1.0);
+        let writes = |input: u64| (input as f64 * live_part) as u64;
+        self.wait_for_room(levels.room_for_merge(space, levels.input_bytes(space, level)), budget)?;
+        Ok(levels.sink(space, level, budget, writes))
     }
 
     /// Merges all levels into the last one. If `is_forced`, it rewrites that level even if nothing
@@ -278,35 +309,59 @@ impl Store {
         is_forced: bool,
         budget: Budget,
     ) -> fjall::Result<bool> {
-        let (levels, keyspace) = (&self.levels, self.levels.engine.keyspace(space));
+        let levels = &self.levels;
+        let tree = &levels.engine.keyspace(space).tree;
         let mut has_room = true;
         if levels.has_own_merges(space) {
-            // The engine can move a flushed table into the last level, together with its markers.
-            let is_forced = is_forced || keyspace.tree.tombstone_count() > 0;
+            let first_new = tree.next_table_id();
             for level in 0..LAST {
-                if levels.bytes(space, level) > 0 || is_forced && level == LAST - 1 {
-                    has_room &= self.sink(space, level, &[], budget)?;
+                if levels.bytes(space, level) > 0 {
+                    has_room &= self.sink(space, level, budget)?;
                 }
             }
+            // The engine can move a flushed table into the last level, together with its markers.
+            let is_due =
+                |table: &Table| table.tombstone_count() > 0 || is_forced && table.id() < first_new;
+            has_room &= levels.renew(space, &BTreeSet::new(), budget, is_due);
         } else {
             has_room = self.compact(space, budget)?;
         }
-        self.markers.note_left(space, keyspace.tree.tombstone_count());
+        self.markers.note_left(space, tree.tombstone_count());
         Ok(has_room)
     }
 
     pub(super) fn sweep(&self) -> fjall::Result<()> {
-        let (levels, engine) = (&self.levels, &self.levels.engine);
+        let levels = &self.levels;
+        let is_full = levels.health.is_full();
         let replaced = self.live.replaced();
+        let tables: u64 = LARGE.into_iter().map(|space| levels.table_bytes(space)).sum();
+        let expected = Duration::from_secs(1 + tables / SWEPT_BYTES_PER_S);
+        let percent = if is_full { STALE_PERCENT_IF_FULL } else { STALE_PERCENT };
+        let swept = levels.health.during_sweep(expected, || self.return_space(percent));
+        if !matches!(swept, Ok(true)) {
+            *self.retry_at.lock() = Instant::now() + PERIOD;
+        } else if is_full {
+            *self.swept_bytes.lock() = Some(replaced);
+        }
+        // Values that were replaced during the sweep are left to the next one.
+        let left = self.dead_bytes().saturating_sub(self.live.replaced() - replaced);
+        self.left_bytes.store(left, Ordering::Relaxed);
+        swept.map(drop)
+    }
+
+    /// The steps of a sweep. Returns whether there was room for those of records and digests.
+    fn return_space(&self, stale_percent: u64) -> fjall::Result<bool> {
+        let levels = &self.levels;
+        let engine = &levels.engine;
         // Memtables become files, so that the engine can delete their journals.
         self.flush(&Space::ALL)?;
         release_oldest(levels, ONE_JOURNAL_BYTES)?;
+        let mut has_room = true;
         for space in LARGE {
-            self.merge_levels(space, false, Budget::Reserve)?;
+            has_room &= self.merge_levels(space, false, Budget::Reserve)?;
         }
         if engine.has_blobs() {
-            let percent = if self.is_full() { STALE_PERCENT_IF_FULL } else { STALE_PERCENT };
-            self.rewrite_blobs(percent, Budget::Reserve)?;
+            has_room &= self.rewrite_blobs(stale_percent, Budget::Reserve)?;
         }
         self.merge_levels(Space::Meta, false, Budget::Reserve)?;
         // Last, because they may need the room that the records have given back.
@@ -315,10 +370,7 @@ impl Store {
         }
         engine.release_old_versions()?;
         levels.wait_for_flushes(&Space::ALL, FLUSH_TIMEOUT);
-        // Values that were replaced during the sweep are left to the next one.
-        let left = self.dead_bytes().saturating_sub(self.live.replaced() - replaced);
-        self.left_bytes.store(left, Ordering::Relaxed);
-        Ok(())
+        Ok(has_room)
     }
 
     /// Whether the key space is too large for [`compact`](Store::compact).
@@ -349,29 +401,42 @@ impl Store {
     pub(super) fn rewrite_blobs(&self, percent: u64, budget: Budget) -> fjall::Result<bool> {
         let levels = &self.levels;
         let mut stale = self.stale_files(percent);
-        // Only a later merge drops the files that a merge has emptied.
-        while self.sink(Space::Records, 0, &[], budget)? && !stale.is_empty() {
-            levels.engine.release_old_versions()?;
+        while levels.drop_dead_blob_files() {
             let version = levels.engine.records.tree.current_version();
             stale.retain(move |file| version.blob_files.contains_key(file.number));
-            let Some(first) = stale.pop() else { break };
-            let tables = levels.bytes(Space::Records, LAST);
-            self.wait_for_room(tables + first.live_bytes, budget)?;
-            let room = levels.room(budget).saturating_sub(tables);
+            let Some(first) = stale.pop() else { return Ok(true) };
+            // The copies stay while one table after the other gets the new pointers.
+            let small_table = 2 * levels.health.reserve().file_bytes();
+            self.wait_for_room(first.live_bytes + small_table, budget)?;
+            if !levels.fits(first.live_bytes + levels.largest_table_bytes(), budget) {
+                let is_large = |table: &Table| table.metadata.file_size > small_table;
+                levels.renew(Space::Records, &BTreeSet::new(), budget, is_large);
+            }
+            let room = levels.room(budget);
+            if room < first.live_bytes {
+                break;
+            }
+            let room = room.saturating_sub(levels.largest_table_bytes());
             // The engine may begin to compact the hints at any time.
             let room = room - levels.engine.hints.disk_space().min(room / 4 * 3);
             let bytes_max = (self.live.get() / PASSES).max(128 * MIB).min(room / 2);
             let mut bytes = first.live_bytes;
-            let mut emptied = vec![first];
+            let mut emptied = BTreeSet::from([first.number]);
             while let Some(file) = stale.pop_if(|file| bytes + file.live_bytes <= bytes_max) {
                 bytes += file.live_bytes;
-                emptied.push(file);
+                emptied.insert(file.number);
             }
-            if !self.sink(Space::Records, LAST - 1, &emptied, budget)? {
-                return Ok(false);
+            // If the list is unreadable, the merge reports that.
+            let has_pointers = |table: &Table| {
+                table.list_blob_file_references().map_or(true, |files| {
+                    files.into_iter().flatten().any(|it| emptied.contains(&it.blob_file_id))
+                })
+            };
+            if !levels.renew(Space::Records, &emptied, budget, has_pointers) {
+                break;
             }
         }
-        Ok(stale.is_empty())
+        Ok(false)
     }
 
     /// The blob files of which at least `least` percent are stale, the stalest last.
@@ -393,7 +458,7 @@ impl Store {
     }
 }
 
-pub(super) struct StaleFile {
+struct StaleFile {
     number: u64,
     percent: u64,
     live_bytes: u64,

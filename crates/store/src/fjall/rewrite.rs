@@ -17,10 +17,10 @@ use crate::{
     Rewrite, Space,
     fjall::{
         engine::{CLOCK_KEY, Engine, file_bytes, reason},
-        health::Budget,
         journal_limit::{ONE_JOURNAL_BYTES, journals, release_oldest},
         merges::Levels,
         reclaim::{FLUSH_TIMEOUT, Store},
+        reserve::Budget,
         synced::journal_path,
     },
     problem::mebibytes,
@@ -132,10 +132,6 @@ impl Store {
             return Err(self.lacks_room(STOPPED));
         }
         self.wait("a snapshot still reads an old file, or a value in it is damaged", || {
-            // Only a later merge drops the blob files that a merge has emptied.
-            if engine.has_blobs() && !self.sink(Space::Records, 0, &[], Budget::Spare)? {
-                return Err(self.lacks_room(STOPPED));
-            }
             engine.release_old_versions()?;
             old.retain(|(path, _)| !matches!(path.try_exists(), Ok(false)));
             Ok(old.is_empty())
@@ -195,7 +191,7 @@ impl Store {
     fn lacks_room(&self, what: &str) -> fjall::Error {
         let health = &self.levels.health;
         self.levels.measure();
-        let reserve = health.kept_bytes(Budget::Spare);
+        let reserve = health.reserve().kept_bytes(Budget::Spare);
         self.failure(&format!(
             "{what}, because the disk is too full. A run needs {} of free space, including the reserve of {} for deletes, and {} are free. Enlarge the volume, or make room outside the data directory",
             mebibytes(self.needed_bytes() + reserve),

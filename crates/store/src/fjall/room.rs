@@ -3,44 +3,68 @@
 //! New files are complete before the old ones are deleted. So upkeep starts only if its output
 //! fits its [`Budget`], and a merge stops if other writes take that room meanwhile.
 
-use std::sync::atomic::Ordering;
+use std::{fs, sync::atomic::Ordering};
 
 use fjall::AbstractTree;
 
 use crate::{
-    Purpose, Space,
+    Space,
     fjall::{
-        health::{Budget, Needs},
+        engine::journal_bytes,
         layout::LARGE,
-        merges::{FLUSHES_MAX, LAST, Levels},
+        merges::{LAST, Levels},
+        reserve::{Budget, FILE_BYTES_MAX, Needs},
     },
 };
 
 /// The bytes that a flush writes besides the entries of its memtable.
 const FLUSH_EXTRA_BYTES: u64 = 1024 * 1024;
 
+/// From this size on, the reserve of a disk holds any file, so their sizes need not be read.
+const LARGE_DISK_BYTES: u64 = 32 * FILE_BYTES_MAX;
+
 impl Levels {
     /// Measures the free space and the reserve anew.
     pub(super) fn measure(&self) {
-        let urgent = LARGE.into_iter().filter(|space| self.is_urgent(*space));
-        let needs = Needs {
+        self.health.measure(&self.directory, |disk_bytes| Needs {
             unflushed_bytes: self.engine.database.write_buffer_size(),
             hint_bytes: self.engine.hints.disk_space(),
-            urgent_bytes: urgent.map(|space| self.input_bytes(space, 0)).sum(),
-        };
-        self.health.measure(&self.directory, &needs);
+            journal_bytes: journal_bytes(&self.directory),
+            largest_file_bytes: if disk_bytes < LARGE_DISK_BYTES {
+                self.largest_table_bytes().max(self.largest_blob_file_bytes())
+            } else {
+                FILE_BYTES_MAX
+            },
+        });
     }
 
-    /// Whether [`merges`](super::merges) must merge level 0. That merge only grows while it waits,
-    /// and in the end even deletes would wait for it.
-    pub(super) fn is_urgent(&self, space: Space) -> bool {
-        self.has_own_merges(space) && self.engine.keyspace(space).l0_table_count() >= FLUSHES_MAX
+    pub(super) fn largest_table_bytes(&self) -> u64 {
+        let largest = |space| {
+            let version = self.engine.keyspace(space).tree.current_version();
+            version.iter_tables().map(|table| table.metadata.file_size).max()
+        };
+        LARGE.into_iter().filter_map(largest).max().unwrap_or(0)
+    }
+
+    fn largest_blob_file_bytes(&self) -> u64 {
+        let version = self.engine.records.tree.current_version();
+        let files = version.blob_files.iter().flat_map(|file| fs::metadata(file.path()));
+        files.map(|file| file.len()).max().unwrap_or(0)
+    }
+
+    /// The room that a merge of `bytes` needs. A merge [in parts](super::parts) needs only that for
+    /// one part.
+    pub(super) fn room_for_merge(&self, space: Space, bytes: u64) -> u64 {
+        if !self.has_own_merges(space) {
+            return bytes;
+        }
+        bytes.min(self.largest_table_bytes().max(4 * self.health.reserve().file_bytes()))
     }
 
     /// Whether the disk has room for `bytes` now, whatever running merges are yet to write.
     pub(super) fn has_free(&self, bytes: u64, budget: Budget) -> bool {
         self.measure();
-        self.health.free_bytes() >= self.health.kept_bytes(budget) + bytes
+        self.health.free_bytes() >= self.health.reserve().kept_bytes(budget) + bytes
     }
 
     /// Whether the disk has room for `bytes` and for the running merges.
@@ -50,9 +74,18 @@ impl Levels {
 
     /// The most bytes that [fit](Levels::fits).
     pub(super) fn room(&self, budget: Budget) -> u64 {
+        self.free_room(budget).saturating_sub(self.promised_bytes())
+    }
+
+    /// The room for the merge of a level. Writes wait for merges of level 0, so these do not give
+    /// way to longer ones.
+    pub(super) fn room_of_level(&self, level: usize, budget: Budget) -> u64 {
+        if level == 0 { self.free_room(budget) } else { self.room(budget) }
+    }
+
+    fn free_room(&self, budget: Budget) -> u64 {
         self.measure();
-        let taken = self.health.kept_bytes(budget) + self.promised_bytes();
-        self.health.free_bytes().saturating_sub(taken)
+        self.health.free_bytes().saturating_sub(self.health.reserve().kept_bytes(budget))
     }
 
     pub(super) fn promised_bytes(&self) -> u64 {
@@ -71,7 +104,7 @@ impl Levels {
     pub(super) fn has_room_to_reopen(&self) -> bool {
         let of_engine = Space::ALL.into_iter().filter(|space| !self.has_own_merges(*space));
         let bytes = of_engine.map(|space| self.table_bytes(space)).sum();
-        self.has_free(bytes, Budget::Reserve) || self.health.check_space(Purpose::NewValue).is_ok()
+        self.has_free(bytes, Budget::Reserve) || !self.health.is_full()
     }
 
     /// The size of the tables of a key space, without its blob files.

@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, fs};
 use fjall::AbstractTree;
 
 use super::{
-    health::Budget,
     merge_tests::{eventually, records, store_of},
     merges::LAST,
+    reserve::Budget,
     rewrite::files_in,
     tests::open_with,
     unfinished::named_files,
@@ -33,7 +33,7 @@ async fn filled(directory: &Path) -> (FjallStorage, Arc<Levels>) {
     add_table(&storage, 0..20, 1_000).await;
     add_table(&storage, 10..16_000, 500).await;
     for level in 0..LAST - 1 {
-        assert!(levels.sink(Space::Records, level, BTreeSet::new(), Budget::Spare, |all| all));
+        assert!(levels.sink(Space::Records, level, Budget::Spare, |all| all));
     }
     wait_for_deletions(&levels);
     (storage, levels)
@@ -52,7 +52,7 @@ fn files(levels: &Levels) -> BTreeSet<PathBuf> {
 }
 
 /// Resizes the disk. Its reserve is a tenth of the new size.
-fn leave_free(levels: &Levels, bytes: u64) {
+pub(super) fn leave_free(levels: &Levels, bytes: u64) {
     *levels.health.disk_bytes.lock() = Some(occupied_bytes(&levels.directory) + bytes);
     levels.measure();
 }
@@ -61,7 +61,7 @@ fn leave_free(levels: &Levels, bytes: u64) {
 async fn only_a_sweep_merges_into_the_reserve() {
     let dir = tempfile::tempdir().unwrap();
     let (_storage, levels) = filled(dir.path()).await;
-    let merge = |budget| levels.sink(Space::Records, LAST - 1, BTreeSet::new(), budget, |all| all);
+    let merge = |budget| levels.sink(Space::Records, LAST - 1, budget, |all| all);
     let output = levels.input_bytes(Space::Records, LAST - 1);
     leave_free(&levels, output);
     assert!(!merge(Budget::Reserve), "the last bytes are left to deletes");
@@ -77,14 +77,12 @@ async fn stopped_merge_removes_only_its_own_files() {
     // After the next merge, only this view needs the flushed table.
     add_table(&storage, 5..15, 100).await;
     let view = storage.view().unwrap();
-    assert!(levels.sink(Space::Records, 0, BTreeSet::new(), Budget::Spare, |all| all));
+    assert!(levels.sink(Space::Records, 0, Budget::Spare, |all| all));
     let before = files(&levels);
-    let version = levels.engine.records.tree.current_version();
-    let blobs = version.blob_files.list_ids().copied().collect();
 
     leave_free(&levels, 5 * MIB);
     let next_table = levels.engine.records.tree.next_table_id();
-    assert!(!levels.sink(Space::Records, LAST - 1, blobs, Budget::Spare, |_| 0));
+    assert!(!levels.sink(Space::Records, LAST - 1, Budget::Reserve, |_| 0));
     assert!(levels.engine.records.tree.next_table_id() > next_table, "the merge has begun");
     assert_eq!(files(&levels), before);
     assert_eq!(storage.problem().filter(DiskProblem::stops_all_writes), None);
@@ -92,8 +90,8 @@ async fn stopped_merge_removes_only_its_own_files() {
     assert_eq!(expected.len(), 16_000);
 
     leave_free(&levels, 100 * MIB);
-    assert!(levels.sink(Space::Records, LAST - 1, BTreeSet::new(), Budget::Spare, |all| all));
-    drop((view, version, levels, storage));
+    assert!(levels.sink(Space::Records, LAST - 1, Budget::Spare, |all| all));
+    drop((view, levels, storage));
     assert_eq!(records(&*open_with(dir.path(), MIB).view().unwrap()), expected);
 }
 

@@ -134,6 +134,7 @@ impl Writer<'_> {
             self.synced.borrow_mut().commit(seqno, || self.engine.commit(overlay))
         });
         self.health.note(self.directory, committed)?;
+        self.health.note_commit(new_bytes);
         self.live.set(live);
         Ok(())
     }
