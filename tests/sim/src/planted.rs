@@ -277,6 +277,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::StoppedClockTrusted => Some(crate::data::attempts_arrive_after_a_pause),
         Bug::RepetitionNotSought => Some(crate::data::attempts_arrive_after_an_early_repetition),
         Bug::TimeIgnoresContext => Some(crate::data::timestamp_of_the_future_is_replaced),
+        Bug::FutureKeyUnread => Some(crate::data::key_of_the_future_keeps_its_last_put),
         Bug::TimeStaysAhead => Some(crate::data::corrected_clock_leaves_the_future),
         Bug::NameOutbids => Some(crate::data::ballots_have_the_same_time),
         Bug::OvertakenLeaderWaits => Some(crate::data::rivals_race_beside_a_hanging_disk),

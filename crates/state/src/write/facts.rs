@@ -55,6 +55,9 @@ pub struct Facts {
     /// The time before other replicas were asked, because they may prolong what expires later.
     /// `None` if the replica does not know the time.
     pub now: Option<Now>,
+    /// The time by the clock that dates the write, even if `now` is unknown. With it, a put in an
+    /// `lww` bucket first reads other replicas if its key has a timestamp in the future.
+    pub clock_ms: Option<u64>,
     /// Which other replicas have answered.
     pub merged: Merged,
     /// A time that had passed when they answered. A touch prolongs only what was alive then.
@@ -84,6 +87,7 @@ impl Facts {
             has_touches: true,
             joining: None,
             now: Some(Now { earliest_ms: now_ms, latest_ms: now_ms }),
+            clock_ms: None,
             merged: Merged::NotAsked,
             merged_at_ms: 0,
             floor_ms: 0,

@@ -1,9 +1,13 @@
 //! The only place that decides whether a write must first read other replicas.
 
 use crate::{
-    Change, Facts, MapError, MapExpiry, Merged, Operation, Put, Receipt, Refusal, State,
+    Change, Conflict, Facts, MapError, MapExpiry, Merged, Operation, Put, Receipt, Refusal, State,
     write::{lives, map_life},
 };
+
+/// A timestamp is in the future if it is further ahead than this. A smaller lead is usual on a busy
+/// key, whose writes overtake each other and come from several clocks.
+const LEAD_MS_MAX: u64 = 1_000;
 
 /// The replicas whose copies a write needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +70,7 @@ pub(super) fn needed(
             return (!lives::is_unnamed(state, put, facts)).then_some(ReadFirst::Majority);
         }
         Operation::Put(put) if lives::may_miss_logout(state, put, facts) => true,
+        Operation::Put(put) if is_in_the_future(state, put, facts) => true,
         Operation::Put(put) => seems_full && !state.context().includes(&put.seen),
         Operation::Change(change) if map_life::applies(state, change, facts) => true,
         Operation::Change(change) => {
@@ -85,4 +90,13 @@ pub(super) fn needed(
 fn may_miss_touch(state: &State, put: &Put, facts: &Facts) -> bool {
     let mut expired = state.siblings().iter().filter(|(_, it)| it.expires_by(facts.now_ms()));
     facts.has_touches && (put.keeps_touches || expired.any(|(dot, _)| !put.seen.contains(dot)))
+}
+
+/// Whether the clock cannot date the put. It is then dated one tick after the latest version that
+/// this replica has, so it would lose against later ones that this replica has missed.
+fn is_in_the_future(state: &State, put: &Put, facts: &Facts) -> bool {
+    let is_ahead = |clock_ms: u64| {
+        state.latest_time().max(put.version.time).wall_ms() > clock_ms.saturating_add(LEAD_MS_MAX)
+    };
+    facts.conflict == Conflict::Lww && facts.clock_ms.is_some_and(is_ahead)
 }

@@ -1,5 +1,6 @@
 //! Checks the crate against [`reference`], for all short histories and for long random ones.
 
+mod future;
 mod history;
 mod logouts;
 mod one_life;

@@ -29,6 +29,12 @@ bugs! {
         "node/replica/write.rs": "*clock = HybridClock::new();" => "if !$on { $old }",
     }
 
+    /// A put in an `lww` bucket reads no other replica, although its key is from the future.
+    FutureKeyUnread {
+        "node/coordinator/write/mod.rs":
+            "new.facts.clock_ms = Some(new.wall_ms);" => "if !$on { $old }",
+    }
+
     /// A retry whose version exists already is answered without a quorum.
     RetryWithoutQuorum {
         "node/coordinator/write/put.rs":

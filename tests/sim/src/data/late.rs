@@ -232,6 +232,32 @@ pub fn corrected_clock_leaves_the_future(seed: u64) -> Result<(), Violation> {
     })
 }
 
+/// A key has a timestamp in the future. A node misses three puts of it, and coordinates a fourth.
+/// Then it is cut off, and coordinates a fifth.
+///
+/// # Errors
+/// The fourth put is lost, or the fifth one fails.
+pub fn key_of_the_future_keeps_its_last_put(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut stage = stage(seed).await;
+        let bucket = Bucket::Lww.name();
+        write_in_the_future(&mut stage, &["k"]).await;
+        stage.heal().await;
+        expect("a read repairs", values(&stage.clients[1], bucket, "k").await, "ahead")?;
+        stage.separate(0, 1).await;
+        for value in ["first", "second", "third"] {
+            stage.clients[1].put(bucket, "k", value).await.expect("two nodes");
+        }
+        stage.clients[0].put(bucket, "k", "last").await.expect("two nodes");
+        stage.heal().await;
+        let found = values(&stage.clients[1], bucket, "k").await;
+        expect("the last write wins, also for a key of the future", found, "last")?;
+        stage.isolate(0).await;
+        let alone = stage.clients[0].put(bucket, "k", "alone").w(1).await;
+        expect("a put needs no majority", alone.is_ok().to_string(), "true")
+    })
+}
+
 /// Two leaders that cannot reach each other put the same `lww` key on the same condition. The slow
 /// one has its promises first, but its disk hangs until the quick one has won. The node `restarts`
 /// restarts between the two ballots.

@@ -47,9 +47,9 @@ pub use self::{
     late::{
         attempts_arrive_after_a_pause, attempts_arrive_after_an_early_repetition,
         attempts_arrive_after_their_deadline, ballots_have_the_same_time,
-        corrected_clock_leaves_the_future, promise_is_lost_between_ballots,
-        timestamp_of_the_future_is_replaced, touch_arrives_after_a_pause,
-        wrong_clocks_write_in_turn,
+        corrected_clock_leaves_the_future, key_of_the_future_keeps_its_last_put,
+        promise_is_lost_between_ballots, timestamp_of_the_future_is_replaced,
+        touch_arrives_after_a_pause, wrong_clocks_write_in_turn,
     },
     leaders::{
         LeaderFault, leader_fails, leader_is_nearly_full, rivals_race_beside_a_hanging_disk,

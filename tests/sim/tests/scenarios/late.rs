@@ -29,6 +29,7 @@ fn wrong_clocks_keep_timestamps_in_order() {
     data::wrong_clocks_write_in_turn(1).unwrap();
     data::timestamp_of_the_future_is_replaced(1).unwrap();
     data::corrected_clock_leaves_the_future(1).unwrap();
+    data::key_of_the_future_keeps_its_last_put(1).unwrap();
 }
 
 #[test]

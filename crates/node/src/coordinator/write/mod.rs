@@ -18,7 +18,7 @@ mod send;
 pub(super) mod touch;
 
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
-use dynkv_state::Refusal;
+use dynkv_state::{Conflict, Refusal};
 use tokio::{
     sync::{SemaphorePermit, oneshot},
     time::timeout_at,
@@ -69,6 +69,7 @@ pub(super) async fn coordinate(
         // not shorten the grace period of a tombstone.
         let own_ms = core.env.wall_ms();
         new.wall_ms = now.map_or(own_ms, |now| own_ms.min(now.latest_ms).max(now.earliest_ms));
+        new.facts.clock_ms = Some(new.wall_ms);
         if let Some(read) = new.first_read() {
             new.note_read(Box::pin(read_first(core, &mut context, key, read, quorum)).await?);
             new.facts.merged_at_ms = core.passed_ms();
@@ -124,11 +125,11 @@ struct Written {
 async fn write_locally(
     core: &Core,
     context: &mut Context,
-    Write { key, quorum, new, .. }: &mut Write,
+    Write { key, quorum, new, times, .. }: &mut Write,
     applied_before: bool,
 ) -> Result<Written, Failure> {
     let (me, durability) = (core.cluster.me.id, local_durability(quorum));
-    // There are at most three rounds, because no write reads twice, or asks twice.
+    // There are at most four rounds, because no write reads twice, or asks twice without a read.
     let error = loop {
         let (place, mut bases) = (context.place(me), Vec::new());
         if !context.bases.is_empty() {
@@ -156,6 +157,10 @@ async fn write_locally(
             }
             Err(WriteError::Unread(read)) => {
                 new.note_read(Box::pin(read_first(core, context, key, read, quorum)).await?);
+                if new.facts.conflict == Conflict::Lww {
+                    // The read may have brought a write that followed this attempt's repetition.
+                    new.early_for = *times;
+                }
             }
             Err(WriteError::MayBeLate(times, met)) => {
                 new.early_for = None;
