@@ -6,8 +6,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dynkv_client::{Client, Fetched};
-use dynkv_node::NotServing;
-use dynkv_proto::Feature;
+use dynkv_node::{NotServing, storage::Space};
+use dynkv_proto::{Feature, Marks, Round};
 use futures_util::future::join_all;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use tokio::time::{Instant, sleep};
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     buckets::Bucket,
     checker::Violation,
-    disk::Snapshot,
+    disk::{Disk, Snapshot},
     founding::Scenario,
     world::{World, simulate},
 };
@@ -25,10 +25,11 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const SETTLED_WITHIN: Duration = Duration::from_secs(120);
 
 /// All scenarios, with their names.
-pub const SCENARIOS: [(&str, Scenario); 6] = [
+pub const SCENARIOS: [(&str, Scenario); 7] = [
     ("volumes are missing", volumes_are_missing),
     ("a loss is accepted", loss_is_accepted),
     ("a restore is partial", restore_is_partial),
+    ("restored stores have missed a round", restored_stores_have_missed_a_round),
     ("disks are replaced in turn", disks_are_replaced_in_turn),
     ("members are down in turn", members_are_down_in_turn),
     ("the only other copy is absent", only_other_copy_is_absent),
@@ -182,6 +183,23 @@ impl Site {
         Ok(())
     }
 
+    /// For each host, the latest round that its disk has noted as decided.
+    fn decided_rounds(&self) -> Vec<Round> {
+        let of_disk = |disk: &Disk| {
+            let stored = disk.content(Space::Meta, b"marks/");
+            let marks = stored.iter().filter_map(|(_, marks)| Marks::from_bytes(marks));
+            marks.map(|marks| marks.decided).max().unwrap_or_default()
+        };
+        self.world.hosts.iter().map(|host| of_disk(&host.disk)).collect()
+    }
+
+    /// The number of expected keys that a get finds.
+    async fn count_found(&self) -> usize {
+        let keys = self.expected.iter().filter(|(_, exists)| **exists);
+        let gets = keys.map(async |(key, _)| self.client.get(BUCKET, key.clone()).await);
+        join_all(gets).await.into_iter().flatten().filter(|got| !got.is_absent()).count()
+    }
+
     /// Writes keys that the last node lacks, then starts all others but `spared` without their
     /// volumes. Returns the keys and the volumes.
     async fn lose_volumes(&mut self, spared: usize) -> (Vec<String>, Vec<(usize, Snapshot)>) {
@@ -294,6 +312,54 @@ pub fn restore_is_partial(seed: u64) -> Result<(), Violation> {
         let knows_later = site.client.view().buckets().iter().count() == 2;
         ensure(knows_later != most_are_restored, "clients follow a restore", String::new())?;
         site.compare().await
+    })
+}
+
+/// A host fails just after it alone has noted a round as decided. Three others are restored from
+/// earlier snapshots, and admitted. Then the first host returns, and shows that they are old.
+///
+/// # Errors
+/// A store for which partitions wait was set aside.
+pub fn restored_stores_have_missed_a_round(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut site = Site::new(seed, 6, 0).await;
+        let keys = Vec::from_iter((0..48).map(|number| format!("saved{number}")));
+        for key in keys {
+            site.client.put(BUCKET, key.clone(), "v").w(3).await.expect("no faults yet");
+            site.expected.insert(key, true);
+        }
+        sleep(TIMEOUT).await;
+        let disks = site.world.hosts.iter().map(|host| &host.disk);
+        let copies = Vec::from_iter(disks.map(|disk| disk.as_new_disk(disk.snapshot())));
+        let before = site.decided_rounds();
+        // Its tombstone begins a round.
+        site.write(1, 2).await;
+        let until = Instant::now() + SETTLED_WITHIN;
+        while site.decided_rounds() == before {
+            ensure(Instant::now() < until, "garbage is collected", String::new())?;
+            sleep(Duration::from_millis(1)).await;
+        }
+        site.order.iter().for_each(|node| site.world.kill(*node));
+        let after = site.decided_rounds();
+        let mut others = site.order.clone();
+        let deciders = Vec::from_iter(others.extract_if(.., |node| after[*node] != before[*node]));
+        let [first] = deciders[..] else { panic!("{deciders:?} have decided at once") };
+        let restored = others.split_off(2);
+        others.iter().for_each(|node| site.world.start(*node));
+        restored.iter().for_each(|node| site.start_on(*node, &copies[*node]));
+        sleep(20 * TIMEOUT).await;
+        let reply = site.client.redundancy(site.world.hosts[others[0]].id, TIMEOUT).await;
+        let awaited = reply.expect("the node is up").awaited;
+        let found = site.count_found().await;
+
+        site.world.start(first);
+        sleep(20 * TIMEOUT).await;
+        let promise = "only an operator gives up data";
+        let set_aside = site.world.set_aside();
+        let is_kept = awaited.len() > 1 && awaited.iter().all(|it| !set_aside.contains(&it.node));
+        ensure(is_kept, promise, format!("{set_aside:?} were set aside; awaited: {awaited:?}"))?;
+        let left = site.count_found().await;
+        ensure(left >= found, promise, format!("gets find {left} keys instead of {found}"))
     })
 }
 

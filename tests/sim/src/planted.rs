@@ -266,6 +266,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
             Some(|seed| crate::reads::slow_replicas_hide_no_write(seed, Duration::from_secs(1)))
         }
         Bug::LateReadCounts => Some(crate::reads::partitions_move_during_reads),
+        Bug::AwaitedStoreSetAside => Some(operators::restored_stores_have_missed_a_round),
         Bug::GenerationsMixed => Some(operators::restore_is_partial),
         Bug::RefilledDespiteHints | Bug::RefilledWithoutSpreading => {
             Some(operators::disks_are_replaced_in_turn)

@@ -74,8 +74,6 @@ impl Admission {
             match self.admit().await {
                 Ok(true) => break,
                 Ok(false) => drop(timeout(WAIT_MAX, changes.changed()).await),
-                // Old as it is, it may hold the last copies.
-                Err(AdmitError::OldDisk(_)) if is_awaited(core) => sleep(WAIT_MAX).await,
                 // `found_old` is notified.
                 Err(AdmitError::OldDisk(_)) => break,
                 Err(error) => {
@@ -86,7 +84,7 @@ impl Admission {
         }
         let is_old = tokio::select! {
             biased;
-            () = core.partitions.found_old.notified() => true,
+            () = until_set_aside(core) => true,
             () = confirm(core) => false,
         };
         let storage = &*core.replica.storage;
@@ -199,6 +197,16 @@ impl Admission {
             }
             Err(error) => Err(refused(FailureCode::Storage, error.to_string())),
         }
+    }
+}
+
+/// Waits until the disk is found to be an old copy, and no partition waits for this node. No other
+/// function lets a store be set aside for a missed round.
+async fn until_set_aside(core: &Core) {
+    core.partitions.found_old.notified().await;
+    // Old as it is, the disk may hold the last copies.
+    while is_awaited(core) {
+        sleep(WAIT_MAX).await;
     }
 }
 

@@ -128,7 +128,7 @@ impl Partitions {
         }
     }
 
-    /// Has this disk set aside.
+    /// Notes that this disk is an old copy. Its admission then decides when it is set aside.
     pub(crate) fn found_old(&self, theirs: Marks) -> MergeError {
         if !self.is_old.swap(true, Ordering::SeqCst) {
             self.found_old.notify_one();

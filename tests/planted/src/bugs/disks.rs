@@ -53,6 +53,11 @@ bugs! {
         "node/moves/admission.rs": "confirm(core) => false" => "confirm(core) => $on",
     }
 
+    /// A restored store that has missed a round is set aside while a partition waits for its node.
+    AwaitedStoreSetAside {
+        "node/moves/admission.rs": "while is_awaited(core)" => "$old && !$on",
+    }
+
     /// New replicas do not read the stores that have returned.
     ReturnedDiskNotRead {
         "node/core/transfers/copied.rs":

@@ -16,7 +16,7 @@ use crate::{
         Core,
         placement::{
             is_up,
-            losses::{Fate, is_awaited, with_fate},
+            losses::{Fate, with_fate},
             wanted::{has_most_disks, has_no_records},
         },
     },
@@ -141,13 +141,12 @@ async fn enrol(
     Ok(())
 }
 
-/// Whether this disk has data that has missed a round. It is then set aside, unless it may have the
-/// last copies of a partition.
+/// Whether this disk has data that has missed a round. It is then noted as an old copy.
 fn is_old(core: &Core, partition: u32, latest: Marks) -> bool {
     let is_old = core
         .partitions
         .look(partition, |part| part.rules.has_unlisted_data() && part.rules.has_missed(&latest));
-    if is_old && !is_awaited(core) {
+    if is_old {
         core.partitions.found_old(latest);
     }
     is_old
