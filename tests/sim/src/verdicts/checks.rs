@@ -49,6 +49,9 @@ impl Findings {
 
 pub(super) async fn run(case: &Case) -> Findings {
     let (mut stage, mut findings) = (Stage::new(case).await, Findings::default());
+    if let Some(disk) = case.after_replacements {
+        Box::pin(stage.check_replacements(disk, &mut findings)).await;
+    }
     if case.has_rollback {
         Box::pin(stage.check_rollback(&mut findings)).await;
     }
@@ -103,7 +106,9 @@ pub(super) async fn run(case: &Case) -> Findings {
         // An export need not have the writes of fallbacks, but it may say that it lacks them.
         let is_alone = fears_lone_writes(&objection);
         // A stopped node cannot tell whether the refill of its second disk has ended.
-        let has_second_disk = case.has_rollback || case.returns == Some(Return::Old);
+        let has_second_disk = case.has_rollback
+            || case.after_replacements.is_some()
+            || case.returns == Some(Return::Old);
         let fears_refill = has_second_disk
             && case.stopped.len() > 1
             && objection.as_ref().is_some_and(|why| why.contains("has had a new disk"));
@@ -134,6 +139,11 @@ pub(super) async fn run(case: &Case) -> Findings {
             code => ["quorums", "sealed"].contains(&code),
         });
         findings.compare("diag", problem.map(|it| it.text), failure, is_blurred(&stage));
+    }
+    // The remaining checks need the stopped nodes as members.
+    if case.has_removal {
+        Box::pin(stage.check_removal(&mut findings)).await;
+        return findings;
     }
     let failure = failures.into_values().flatten().next();
     if case.returns.is_some() {

@@ -3,12 +3,14 @@
 //! A [`Case`] cuts some nodes off, often in the middle of a move. A client writes all that these
 //! nodes accept by themselves, and then they stop. The real code of backups, exports, bucket lists,
 //! plans, `removable` and `diag` judges the rest, and again when the nodes [`Return`] on other
-//! disks. The experiment refutes a wrong yes by a missing write or a failed request, and a wrong no
-//! by their absence. It shares no rule with that code.
+//! disks, or after their removal. The experiment refutes a wrong yes by a missing write or a failed
+//! request, and a wrong no by their absence. It shares no rule with that code.
 
 mod apart;
 pub(crate) mod audit;
 mod checks;
+mod removed;
+mod replaced;
 mod returns;
 mod rollback;
 mod stage;
@@ -151,6 +153,10 @@ pub struct Case {
     pub difference: Option<Difference>,
     /// Whether a node first starts on an old copy of its disk.
     pub has_rollback: bool,
+    /// The disk on which a host first starts, after two other disks were replaced in turn.
+    pub after_replacements: Option<Return>,
+    /// Whether the stopped nodes are removed, and then start again on their own disks.
+    pub has_removal: bool,
 }
 
 /// The result of a [`Case`].
@@ -177,6 +183,8 @@ impl Case {
             returns: None,
             difference: None,
             has_rollback: false,
+            after_replacements: None,
+            has_removal: false,
         }
     }
 
@@ -209,7 +217,7 @@ impl Case {
         if layout == Layout::Six {
             differences.extend([Some(Difference::Quorum), Some(Difference::Members)]);
         }
-        Case {
+        let mut case = Case {
             has_defaults: quorum == Quorum::None || random.random_bool(0.3),
             has_slow_reads: random.random_bool(0.2),
             cut_at_ms: random.random_range(1_500..12_000),
@@ -217,7 +225,13 @@ impl Case {
             difference: differences[random.random_range(0..differences.len())],
             has_rollback: layout.is_settled() && layout != Layout::Split && random.random_bool(0.3),
             ..Case::new(seed, layout, quorum, &stopped)
+        };
+        if matches!(layout, Layout::Six | Layout::Shared) {
+            let disks = [None, None, Some(Return::Empty), Some(Return::Restored)];
+            case.after_replacements = disks[random.random_range(0..disks.len())];
+            case.has_removal = case.returns.is_none() && random.random_bool(0.7);
         }
+        case
     }
 
     /// Runs the experiment.

@@ -351,17 +351,22 @@ impl Stage<'_> {
 
     /// Whether a member that runs has the write, as a record or as a hint.
     pub(super) fn is_on_a_running_disk(&self, write: &Write) -> bool {
-        self.is_a_record(write) || self.is_in(Space::Hints, write)
+        self.is_a_record(write) || self.is_in(&self.up(), Space::Hints, write)
     }
 
     /// Whether a member that runs has the write as a record.
     pub(super) fn is_a_record(&self, write: &Write) -> bool {
-        self.is_in(Space::Records, write)
+        self.is_in(&self.up(), Space::Records, write)
     }
 
-    fn is_in(&self, space: Space, Write { bucket, key, .. }: &Write) -> bool {
-        let (name, up) = (format!("{bucket}{key}").into_bytes(), self.up());
-        let disks = self.world.hosts.iter().filter(|host| up.contains(&host.id));
+    /// Whether the disk of `node` has the write, as a record or as a hint.
+    pub(super) fn has(&self, node: NodeId, write: &Write) -> bool {
+        [Space::Records, Space::Hints].into_iter().any(|space| self.is_in(&[node], space, write))
+    }
+
+    fn is_in(&self, nodes: &[NodeId], space: Space, Write { bucket, key, .. }: &Write) -> bool {
+        let name = format!("{bucket}{key}").into_bytes();
+        let disks = self.world.hosts.iter().filter(|host| nodes.contains(&host.id));
         let mut entries = disks.flat_map(|it| it.disk.content(space, &[]));
         entries.any(|(stored, _)| stored.windows(name.len()).any(|part| part == name))
     }
