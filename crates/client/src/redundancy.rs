@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dynkv_proto::{
     Answer, Compact, CompactReply, DiskUse, DiskUseReply, Holder, InspectPartition,
-    InspectPartitionReply, RecoveryChange, Redundancy, RedundancyReply, WarningKind,
+    InspectPartitionReply, RecoveryChange, Redundancy, RedundancyReply, SAVE_STRANDED, WarningKind,
 };
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
@@ -101,6 +101,8 @@ impl Client {
     /// Asks all members. One that is silent for `timeout` is a reason, because it may keep hints or
     /// have lost its disk. So is one that does not reach another. The answer reserves nothing: ask
     /// again before the next node.
+    ///
+    /// The disk of a removed node must stay while a member reports its writes as stranded.
     pub async fn removal_obstacles(&self, nodes: &[NodeId], timeout: Duration) -> Vec<String> {
         let view = match self.refresh().await {
             Ok(view) => view,
@@ -117,6 +119,8 @@ impl Client {
             }
         }
         let members: Vec<NodeId> = membership.members().map(|state| state.member.id).collect();
+        let departed = nodes.iter().copied().filter(|node| membership.departure(node).is_some());
+        reasons.extend(self.stranded_writes(departed.collect(), &members, timeout).await);
         let replies = join_all(members.iter().map(|node| self.redundancy(*node, timeout))).await;
         let answering = members.iter().zip(&replies).filter(|(_, reply)| reply.is_ok());
         let answering: Vec<NodeId> = answering.map(|(node, _)| *node).collect();
@@ -164,8 +168,47 @@ impl Client {
             reasons = unconnected;
         }
         // Without any other obstacle, this one ends by itself.
-        if reasons.is_empty() && losses.any(|lost| holdings.awaits_voucher(lost)) {
+        let awaits_voucher = |lost: &[NodeId]| {
+            let lost = Vec::from_iter(lost.iter().copied().filter(|node| members.contains(node)));
+            !lost.is_empty() && holdings.awaits_voucher(&lost)
+        };
+        if reasons.is_empty() && losses.any(awaits_voucher) {
             reasons.push("the members have yet to see each other finish the latest move".into());
+        }
+        reasons
+    }
+
+    /// Why the disks of `departed` nodes are still needed. Only one member may know of that.
+    async fn stranded_writes(
+        &self,
+        departed: Vec<NodeId>,
+        members: &[NodeId],
+        timeout: Duration,
+    ) -> Vec<String> {
+        if departed.is_empty() {
+            return Vec::new();
+        }
+        let asked = members.iter().map(|node| self.health(*node).timeout(timeout).into_future());
+        let mut reasons = Vec::new();
+        let mut warnings = Vec::new();
+        for (member, health) in members.iter().zip(join_all(asked).await) {
+            match health {
+                Ok(health) => warnings.extend(health.warnings),
+                Err(error) => reasons.push(format!(
+                    "{member}: it may know of stranded writes, and does not answer: {error}"
+                )),
+            }
+        }
+        warnings.retain(|warning| warning.kind == WarningKind::Stranded);
+        let is_stranded =
+            |node: &&str| warnings.iter().any(|it| it.key.split(' ').any(|it| it == *node));
+        let stranded = Vec::from_iter(departed.iter().map(NodeId::as_str).filter(is_stranded));
+        if !stranded.is_empty() {
+            reasons.push(format!(
+                "acknowledged writes may be stranded on {}. To save them, {SAVE_STRANDED}. Afterwards, or if those writes are not needed: `dyn cluster accept-loss {}`",
+                stranded.join(", "),
+                stranded.join(" ")
+            ));
         }
         reasons
     }

@@ -1,11 +1,13 @@
 //! The health of this process, and its metrics.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::{Response, StatusCode};
+use dynkv_admin::hosts::nodes_ever_of;
 use dynkv_client::Client;
 use dynkv_client::proto::PeerStatus;
 use dynkv_client::ring::{NodeId, Status};
@@ -39,8 +41,15 @@ pub(crate) async fn readyz(gateway: &Inner) -> Response<Body> {
 
 /// `GET /removable`: whether the nodes of this process and their disks may be taken away now.
 pub(crate) async fn removable(Inner { client, nodes, .. }: &Inner) -> Response<Body> {
-    let nodes = nodes.read().clone();
-    verdict("removable", &client.removal_obstacles(&nodes, OWN_NODE_TIME).await)
+    let mut nodes = BTreeSet::from_iter(nodes.read().iter().copied());
+    let view = client.view();
+    let membership = view.membership();
+    // A removed node ends, and its directory stays on the disk of its host.
+    let host = |node| membership.member(node)?.member.host_name()?.parse().ok();
+    let hosts: BTreeSet<NodeId> = nodes.iter().filter_map(host).collect();
+    let ever = hosts.into_iter().flat_map(|host| nodes_ever_of(&view, host));
+    nodes.extend(ever.filter(|node| membership.departure(node).is_some()));
+    verdict("removable", &client.removal_obstacles(&Vec::from_iter(nodes), OWN_NODE_TIME).await)
 }
 
 fn verdict(question: &str, reasons: &[String]) -> Response<Body> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use dynkv_admin::hosts::nodes_of;
+use dynkv_admin::hosts::{nodes_ever_of, nodes_of};
 use dynkv_admin::restart::{self, Verdict};
 use dynkv_client::net::slack::slack;
 use dynkv_client::ring::NodeId;
@@ -21,7 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Say whether a host or a node, and its disk, may be taken away now
 ///
 /// The exit code is 0 for yes, and 3 for no. The answer is no while partitions are being copied,
-/// while hints wait, and while a member is silent or cannot reach another member. The answer
+/// while hints wait, and while a member is silent or cannot reach another member. For a removed
+/// node and its host, it is no while `dyn diag` reports stranded writes on that node. The answer
 /// reserves nothing, so take one host at a time.
 ///
 /// A yes is about the data. It comes with a warning if requests will fail without the host.
@@ -68,7 +69,10 @@ impl Removable {
                 let Verdict { reasons, warnings, .. } = restart::check(&client, &nodes).await;
                 (reasons, warnings)
             } else {
-                let reasons = client.removal_obstacles(&nodes, answer_time(&client)).await;
+                // The disk of a host also has the directories of its removed nodes.
+                let ever = self.nodes.iter().flat_map(|name| nodes_ever_of(&client.view(), *name));
+                let ever = Vec::from_iter(ever);
+                let reasons = client.removal_obstacles(&ever, answer_time(&client)).await;
                 let outage =
                     if reasons.is_empty() { restart::outage(&client, &nodes).await } else { None };
                 let warning = |why| format!("requests will fail while it is away, because {why}");
