@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynkv_net::{PeerName, RequestBytes};
 use dynkv_proto::{
     Digest, Failure, HealthReply, Holding, HoldingReply, Overdue, OverdueCause, PackedHistory,
-    StatusReply, ViewReply, Warning, lacks_majority, regions_without_copy,
+    StatusReply, ViewReply, Warning, WarningKind, lacks_majority, regions_without_copy,
 };
 use dynkv_ring::{NodeId, PartitionId};
 use tokio::{task::spawn_blocking, time::Instant};
@@ -117,8 +117,10 @@ pub(super) fn holding(core: &Core, laggards: &Laggards, request: &Holding) -> Ho
 
 /// The problems that this node knows of.
 pub(super) fn health(core: &Core) -> HealthReply {
+    let is_unsure = losses::report(core, &core.cluster.view()).is_unsure;
+    let unsure = is_unsure.then(|| Warning::new(WarningKind::Other, losses::UNSURE.into()));
     HealthReply {
-        warnings: [core.warnings(), key_warnings(core)].concat(),
+        warnings: [core.warnings(), key_warnings(core), Vec::from_iter(unsure)].concat(),
         partitions_without_majority: without_majority(core, &core.cluster.view()) as u64,
         records_unhealed: core.metrics.records_unhealed.get() as u64,
         puts_refused_siblings: core.metrics.puts_refused_siblings.get(),
@@ -154,7 +156,7 @@ pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy, gc: &GarbageColle
     let journals = core.replica.storage.journals();
     metrics.journal_bytes.set(journals.bytes as i64);
     metrics.journal_bytes_max.set(i64::try_from(journals.bytes_max).unwrap_or(i64::MAX));
-    metrics.partitions_waiting.set(losses::waiting(core, &view).0.into());
+    metrics.partitions_waiting.set(losses::report(core, &view).waiting.into());
     metrics.set_disk(core.replica.storage.problem().as_ref(), core.replica.storage.stats());
     metrics.oldest_hint_seconds.set(core.gossip.own_load().oldest_hint_s.unwrap_or(0) as i64);
     let compared = anti_entropy.comparison_age().unwrap_or_default();

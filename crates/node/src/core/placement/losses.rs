@@ -6,7 +6,7 @@
 
 pub(crate) use dynkv_proto::Fate;
 use dynkv_proto::{Holder, waits_for_disks};
-use dynkv_ring::NodeId;
+use dynkv_ring::{NodeId, PartitionId};
 
 use crate::{cluster::View, core::Core, partitions::Members};
 
@@ -35,12 +35,46 @@ pub(crate) fn why_waiting(view: &View, members: &Members) -> String {
     format!("the partition waits for the former disks of {}: see `dyn diag`", nodes.join(", "))
 }
 
-/// The number of partitions that wait, and the disks for which they do.
-pub(crate) fn waiting(core: &Core, view: &View) -> (u32, Vec<Holder>) {
-    let (mut partitions, mut awaited) = (0, Vec::new());
+/// The answer of a node in place of a loss that its configurations may only suggest.
+pub(crate) const UNSURE: &str = "it does not know yet which disks hold the partitions now: it learns that within seconds from any other member, so ask again";
+
+/// What this node tells operators about lost disks.
+pub(crate) struct Report {
+    /// The number of partitions that wait.
+    pub(crate) waiting: u32,
+    /// The disks for which they do.
+    pub(crate) awaited: Vec<Holder>,
+    /// Whether further partitions wait by configurations that may be out of date.
+    pub(crate) is_unsure: bool,
+}
+
+/// Reports a partition only if its configuration was compared with a peer after the history had the
+/// loss. An older configuration may name disks that were replaced and refilled one after the other.
+pub(crate) fn report(core: &Core, view: &View) -> Report {
+    let compared = core.gossip.compared_view();
+    let is_alone = view.membership.members().all(|state| state.member.id == core.cluster.me.id);
+    let mut is_unsure = false;
+    let (waiting, awaited) = waiting(core, view, |partition, members| {
+        let was_compared = compared.as_ref().is_some_and(|view| waits(view, members));
+        let is_sure =
+            is_alone || was_compared && !core.gossip.knows_later(partition, members.epoch);
+        is_unsure |= !is_sure;
+        is_sure
+    });
+    Report { waiting, awaited, is_unsure }
+}
+
+/// The number of partitions that wait and that `count`, and the disks for which they wait.
+fn waiting(
+    core: &Core,
+    view: &View,
+    mut count: impl FnMut(PartitionId, &Members) -> bool,
+) -> (u32, Vec<Holder>) {
+    let mut partitions = 0;
+    let mut awaited = Vec::new();
     for partition in view.membership.partitions().ids() {
         let members = core.partitions.members(partition);
-        if waits(view, &members) {
+        if waits(view, &members) && count(partition, &members) {
             partitions += 1;
             awaited.extend(with_fate(view, &members, Fate::Missing).cloned());
         }
@@ -77,6 +111,6 @@ pub(crate) fn with_missing_disks(
 
 /// Whether a partition waits for a former disk of this node.
 pub(crate) fn is_awaited(core: &Core) -> bool {
-    let (_, awaited) = waiting(core, &core.cluster.view());
+    let (_, awaited) = waiting(core, &core.cluster.view(), |_, _| true);
     awaited.iter().any(|disk| disk.node == core.cluster.me.id)
 }

@@ -41,7 +41,7 @@ pub(super) fn reason(
                 moving = Feature::Moving
             )
         }
-        (TransferState::Received, _) if losses::waiting(core, &core.cluster.view()).0 > 0 => {
+        (TransferState::Received, _) if losses::report(core, &core.cluster.view()).waiting > 0 => {
             "partitions wait for lost disks: see `dyn diag`".into()
         }
         (TransferState::Received, _) if !partitions.missing.is_empty() => {

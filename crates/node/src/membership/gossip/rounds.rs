@@ -7,7 +7,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::{Class, Connection};
 use dynkv_proto::{Failure, FailureCode, Frame, Gossip as GossipRequest, GossipReply, NodeInfo};
-use dynkv_ring::{History, NodeId};
+use dynkv_ring::{History, Member, NodeId};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -15,7 +15,7 @@ use crate::{
     cluster::{Cluster, NotServing},
     core::Core,
     membership::gossip::{removals, service::Gossip},
-    peers::{PeerError, expiry_warnings},
+    peers::{PeerError, expiry_warnings, gossip::allows_comparison},
     support::tasks,
 };
 
@@ -267,6 +267,7 @@ async fn converse(
     opening: Bytes,
 ) -> Result<(), PeerError> {
     let mut message = opening;
+    let mut compared = core.gossip.uncompared_entries();
     while !core.gossip.is_silent() {
         let frame = Frame::new(&GossipRequest { wall_ms: core.env.wall_ms() }, message);
         core.metrics.gossip_sent(frame.wire_len());
@@ -284,6 +285,7 @@ async fn converse(
         if answer.body.is_empty() {
             break;
         }
+        compared = compared.filter(|_| allows_comparison(&answer.body));
         match core.gossip.handle(other, &answer.body)? {
             Some(next) => message = next,
             None => break,
@@ -291,6 +293,22 @@ async fn converse(
     }
     if other != core.cluster.me.id {
         core.gossip.contacted();
+        if let Some(entries) = compared.filter(|_| knows_configurations(core, other)) {
+            core.gossip.note_compared(entries);
+        }
     }
     Ok(())
+}
+
+/// Whether `peer` is a source of the present configurations. A new disk is none until the history
+/// names it, which takes seconds of gossip. A node of this host may have been away with this one,
+/// so it is a source only while no other host is connected.
+fn knows_configurations(core: &Core, peer: NodeId) -> bool {
+    let view = core.cluster.view();
+    let Some(state) = view.membership.member(&peer) else { return false };
+    let me = view.membership.member(&core.cluster.me.id);
+    let is_here = |member: &Member| me.is_some_and(|me| me.member.shares_host_with(member));
+    let mut elsewhere = view.membership.members().filter(|it| !is_here(&it.member));
+    core.cluster.addresses.get(&peer).is_some_and(|info| Some(info.disk) == state.disk)
+        && !(is_here(&state.member) && elsewhere.any(|it| core.peers.is_connected(it.member.id)))
 }

@@ -109,9 +109,11 @@ impl RedundancyWatch {
     fn reply(&self, more: impl IntoIterator<Item = String>) -> RedundancyReply {
         let core = &self.core;
         let view = core.cluster.view();
-        let (waiting, awaited) = losses::waiting(core, &view);
+        let losses::Report { waiting, awaited, is_unsure } = losses::report(core, &view);
         let moves = if waiting > 0 {
             "partitions wait for lost disks"
+        } else if is_unsure {
+            losses::UNSURE
         } else {
             "partitions are being copied"
         };

@@ -1,6 +1,7 @@
 //! The state of gossip and of failure detection. It does no I/O: `membership::gossip` sends the
 //! messages.
 
+mod compared;
 mod configurations;
 mod identity;
 mod inner;
@@ -10,7 +11,10 @@ mod state;
 mod tests;
 mod wire;
 
-pub(crate) use self::state::{GossipState, Opinion};
+pub(crate) use self::{
+    compared::allows_comparison,
+    state::{GossipState, Opinion},
+};
 
 /// For the fuzzer: decodes an announcement and a message, and encodes the message again.
 #[doc(hidden)]

@@ -17,8 +17,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{
-    cluster::Cluster,
+    cluster::{Cluster, View},
     peers::gossip::{
+        compared::Compared,
         configurations::CarriedConfigurations,
         identity::Identity,
         inner::{Changes, Inner},
@@ -48,6 +49,7 @@ pub(crate) struct GossipState {
     pub(crate) configured: Notify,
     /// The latest node whose message had a new removal, and the notice that there is one.
     removal: (Mutex<Option<NodeId>>, Notify),
+    compared: Mutex<Compared>,
 }
 
 /// What this node knows of the health of another.
@@ -97,6 +99,7 @@ impl GossipState {
             grown: Notify::new(),
             configured: Notify::new(),
             removal: Default::default(),
+            compared: Mutex::new(Compared::at_start(&cluster)),
             cluster,
         };
         gossiper.lock().announce();
@@ -194,6 +197,29 @@ impl GossipState {
     pub(crate) fn later_configurations(&self) -> Vec<Configuration> {
         let adopted = |partition| self.cluster.partitions.members(PartitionId(partition)).epoch;
         self.lock().gossip.payload_mut_quietly().1.later(adopted)
+    }
+
+    /// Whether gossip has brought a later configuration of a partition than that of `epoch`.
+    pub(crate) fn knows_later(&self, partition: PartitionId, epoch: u64) -> bool {
+        self.lock().gossip.payload().1.map.get(&partition.0).is_some_and(|it| it.version > epoch)
+    }
+
+    /// The number of history entries, if the configurations were not compared since it has grown.
+    pub(crate) fn uncompared_entries(&self) -> Option<usize> {
+        let entries = self.lock().gossip.payload().0.len();
+        (entries > self.compared.lock().entries).then_some(entries)
+    }
+
+    /// Notes that this node has taken the configurations of a peer with the same `entries`.
+    pub(crate) fn note_compared(&self, entries: usize) {
+        let mut compared = self.compared.lock();
+        compared.entries = compared.entries.max(entries);
+        compared.advance(self.cluster.view());
+    }
+
+    /// The latest view with which the configurations have caught up.
+    pub(crate) fn compared_view(&self) -> Option<Arc<View>> {
+        self.compared.lock().advance(self.cluster.view())
     }
 
     /// Sets the published number of hints on this node, and the age of the oldest in seconds.
