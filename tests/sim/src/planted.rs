@@ -17,7 +17,7 @@ use crate::{
     report::Report,
     run::run_plan,
     sick::{Fault, Layout, Operation, Row},
-    watcher,
+    verdicts, watcher,
     workload::Action,
 };
 
@@ -79,6 +79,8 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::RefillIgnoresLists
         | Bug::ListCheckedOnce
         | Bug::NewDiskDenies
+        | Bug::LossOfOldConfigurations
+        | Bug::StrandedDiskRemovable
         | Bug::NewDiskAgrees => 3,
         Bug::FailingDiskCountsAsDamaged
         | Bug::GcAnyView
@@ -272,6 +274,8 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
             Some(operators::disks_are_replaced_in_turn)
         }
         Bug::RefillSkipsAbsent => Some(operators::only_other_copy_is_absent),
+        Bug::LossOfOldConfigurations => Some(verdicts::host_starts_after_replacements),
+        Bug::StrandedDiskRemovable => Some(verdicts::removed_nodes_return),
         Bug::FoundingsMixed => Some(founding::two_foundings_meet),
         Bug::ConcurrentDeleteForgotten => Some(crate::data::logout_outlasts_its_edits),
         Bug::DeadlineIgnored => Some(crate::data::attempts_arrive_after_their_deadline),

@@ -92,6 +92,16 @@ bugs! {
             "Some(why) => awaited.push(" => "Some(why) if $on && why == UNREACHABLE => {} $old",
     }
 
+    /// A node reports lost disks by configurations that it has compared with no peer.
+    LossOfOldConfigurations {
+        "node/core/placement/losses.rs": "let is_sure = is_alone" => "$old || $on",
+    }
+
+    /// The disk of a removed node may be taken away although its writes are stranded.
+    StrandedDiskRemovable {
+        "client/redundancy.rs": "if departed.is_empty()" => "$old || $on",
+    }
+
     /// Garbage is collected while a missing disk is still a replica.
     GcWithoutMissingDisk {
         "node/core/placement/losses.rs": "if was_replaced" => "$old && !$on",

@@ -22,6 +22,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 pub use self::{apart::Difference, returns::Return};
 use crate::{
     batch::{cores, in_parallel},
+    checker::Violation,
     report::Coverage,
     world::simulate,
 };
@@ -230,6 +231,8 @@ impl Case {
             let disks = [None, None, Some(Return::Empty), Some(Return::Restored)];
             case.after_replacements = disks[random.random_range(0..disks.len())];
             case.has_removal = case.returns.is_none() && random.random_bool(0.7);
+            // The removal is such a later plan, too.
+            case.difference = case.difference.filter(|_| !case.has_removal);
         }
         case
     }
@@ -238,6 +241,22 @@ impl Case {
     pub fn run(&self) -> Findings {
         simulate(Box::pin(checks::run(self)))
     }
+
+    fn check(&self) -> Result<(), Violation> {
+        let Some(what) = self.run().wrong.pop() else { return Ok(()) };
+        Err(Violation { promise: "verdicts are true", key: None, what })
+    }
+}
+
+/// Two nodes acknowledge writes by themselves, are removed, and start again.
+pub(crate) fn removed_nodes_return(seed: u64) -> Result<(), Violation> {
+    Case { has_removal: true, ..Case::new(seed, Layout::Six, Quorum::None, &[0, 1]) }.check()
+}
+
+/// A host starts on an empty disk after two other disks were replaced.
+pub(crate) fn host_starts_after_replacements(seed: u64) -> Result<(), Violation> {
+    let case = Case::new(seed, Layout::Shared, Quorum::None, &[0]);
+    Case { after_replacements: Some(Return::Empty), ..case }.check()
 }
 
 /// Stop nodes in the middle of moves, and compare backups, exports and advice with the disks.

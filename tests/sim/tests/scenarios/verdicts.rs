@@ -211,6 +211,53 @@ fn old_copy_of_a_disk_never_counts() {
     check(case, &["removable after a rollback no", "holder after a rollback no", "removable yes"]);
 }
 
+#[test]
+fn removed_node_keeps_its_stranded_writes() {
+    let case =
+        |seed| Case { has_removal: true, ..Case::new(seed, Layout::Six, Quorum::None, &[0, 1]) };
+    let expected = [
+        "diag of a removed node no",
+        "removable after a removal no",
+        "removable beside a removal yes",
+        "removable after an accepted loss yes",
+    ];
+    check(case, &expected);
+}
+
+#[test]
+fn new_disk_reports_no_loss_of_replaced_disks() {
+    let case = |seed| Case {
+        after_replacements: Some(Return::Empty),
+        ..Case::new(seed, Layout::Shared, Quorum::None, &[0])
+    };
+    check(case, &["metric after replacements yes", "reply after replacements yes"]);
+}
+
+/// No node has the disk with which it has learned the configurations.
+#[test]
+fn new_disks_alone_report_their_loss() {
+    for nodes in [1, 3] {
+        simulate(async {
+            let mut world = World::new(1, nodes);
+            world.create_cluster(8, nodes, 0).await;
+            sleep(Duration::from_secs(3)).await;
+            let all = 0..usize::from(nodes);
+            for node in all.clone() {
+                world.kill(node);
+                let disk = &world.hosts[node].disk;
+                disk.restore(&disk.as_new_disk(disk.snapshot()));
+            }
+            all.for_each(|node| world.start(node));
+            sleep(Duration::from_secs(15)).await;
+            let waiting = world.gauges("partitions_waiting");
+            assert!(waiting.iter().all(|(_, count)| *count == 8), "{waiting:?}");
+            let client = world.client(Duration::from_secs(3)).await;
+            let problems = problems::report(&client).await.problems;
+            assert!(problems.iter().any(|it| it.code == "data_lost"), "{problems:?}");
+        });
+    }
+}
+
 /// The other node stays connected, but can never confirm the disk.
 #[test]
 fn restarted_node_counts_beside_a_hanging_disk() {
