@@ -1,6 +1,7 @@
 """The scenes in which a node fills its disk, and deletes must give the space back."""
 
 import itertools
+import json
 import os
 import subprocess
 import time
@@ -71,7 +72,8 @@ class Cell:
             machines.dyn = latest_release()
         machines.found(1)
         buckets, expiry = self.fill(machines)
-        filled = f"{sum(it.stored for it in buckets)} keys with {written_mib(machines)} MiB written"
+        keys = sum(bucket.stored for bucket in buckets)
+        print(f"{self.name}: full with {keys} keys, after writing {written_mib(machines)} MiB")
         if self.event == "upgrade":
             machines.stop("n1")
             machines.dyn = new
@@ -85,10 +87,7 @@ class Cell:
         self.refill(machines, sum(len(it.deleted()) * it.size for it in buckets) // 2)
         refilled = time.monotonic()
         check(machines, buckets)
-        return (
-            f"{filled}; removed in {removed - begun:.0f} s; "
-            f"half of that was written again {refilled - removed:.0f} s later"
-        )
+        return f"removed in {removed - begun:.0f} s, refilled {refilled - removed:.0f} s later"
 
     def fill(self, machines: Machines) -> tuple[list[Bucket], float]:
         """Loads until puts are refused. Returns the buckets, and when their values expire."""
@@ -163,8 +162,11 @@ def latest_release() -> Path:
 def load(machines: Machines, name: str, size: int) -> Bucket:
     """Fills a new bucket."""
     keys = machines.disk_bytes // LOADS // (size + RECORD_BYTES)
-    words = f"--phases load --bucket {name} --keys {keys} --value-bytes {size} --in-flight 256"
-    return Bucket(name, size, keys, machines.bench(words)["ops"])
+    words = f"--phases load --bucket {name} --keys {keys} --value-bytes {size}"
+    # A client repeats a refused put until its time is over.
+    output = machines.run(f"bench --json {words} --in-flight 512 --timeout 1s", (0, 3, 5))
+    # The command ends without a result if its first put is refused.
+    return Bucket(name, size, keys, json.loads(output)["phases"][0]["ops"] if output else 0)
 
 
 def delete(machines: Machines, keys: Iterator[str]) -> None:

@@ -12,6 +12,7 @@
 use std::{
     collections::BTreeMap,
     fs, io,
+    ops::ControlFlow::{self, Break, Continue},
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -28,6 +29,9 @@ use crate::{
 
 /// How long an attempt waits for the flushes of the key space.
 const FLUSH_WAIT: Duration = Duration::from_secs(1);
+
+/// After so many drafts that flushes have overtaken, writes are held back during the next ones.
+const FREE_ATTEMPTS: u32 = 3;
 
 /// The runs of each level, newest first. A run is a sorted list of tables that do not overlap.
 type Runs = Vec<Vec<Vec<Table>>>;
@@ -100,16 +104,25 @@ impl Levels {
         let draft = Config::new(&folder, seqno, SequenceNumberCounter::default())
             .with_kv_separation(tree.tree_config().kv_separation_opts.clone())
             .open()?;
-        let mut replaced = None;
-        while replaced.is_none() && !self.has_ended() {
+        let attempt = || -> lsm_tree::Result<ControlFlow<Option<Vec<Table>>>> {
             self.wait_for_flushes(&[space], FLUSH_WAIT);
             let latest = tree.get_version_history_lock().latest_version();
             draft.get_version_history_lock().append_version(latest);
             let base = draft.current_version().id();
-            let Some((runs, old)) = replacement.apply(runs_of(&draft)) else { break };
+            let fitting = replacement.apply(runs_of(&draft)).filter(|_| !self.has_ended());
+            let Some((runs, old)) = fitting else { return Ok(Break(None)) };
             rebuild(&draft, &runs, replacement)?;
-            replaced = take_over(tree, &draft, base).then_some(old);
-        }
+            Ok(if take_over(tree, &draft, base) { Break(Some(old)) } else { Continue(()) })
+        };
+        let mut attempts = 0;
+        let replaced = loop {
+            attempts += 1;
+            let is_free = attempts <= FREE_ATTEMPTS;
+            let outcome = if is_free { attempt() } else { self.health.holding_writes(attempt) };
+            if let Break(replaced) = outcome? {
+                break replaced;
+            }
+        };
         if let Some(old) = &replaced {
             // This adds nothing, but writes the manifest.
             tree.register_tables(&[], None, None, &[], 0)?;

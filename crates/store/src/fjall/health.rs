@@ -26,6 +26,9 @@ const LOG_TARGET: &str = "dynkv_node::storage::fjall::health";
 /// busy ones a few hundred.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
+/// The longest time for which a commit is [held back](Health::holding_writes).
+const HELD_MAX: Duration = Duration::from_secs(1);
+
 /// Written and synced to find out whether a disk accepts writes.
 const TEST_BYTES: usize = 64 * 1024;
 
@@ -43,6 +46,8 @@ pub(super) struct Health {
     reserve: Mutex<Reserve>,
     /// When the running sweep began, and how long it is expected to take.
     sweep: Mutex<Option<(Instant, Duration)>>,
+    /// The number of merges that hold writes back.
+    holds: AtomicU8,
     failure: Mutex<Option<DiskProblem>>,
     /// The size of an imagined disk that holds only the store.
     #[cfg(test)]
@@ -60,6 +65,7 @@ impl Health {
             borrowed_bytes: AtomicU64::new(0),
             reserve: Mutex::default(),
             sweep: Mutex::new(None),
+            holds: AtomicU8::new(0),
             failure: Mutex::new(None),
             #[cfg(test)]
             disk_bytes: Mutex::new(None),
@@ -200,8 +206,19 @@ impl Health {
         result
     }
 
+    /// Runs `work` while commits [pause](Health::pause), so that no memtable fills up meanwhile.
+    pub(super) fn holding_writes<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.holds.fetch_add(1, Ordering::Relaxed);
+        let result = work();
+        self.holds.fetch_sub(1, Ordering::Relaxed);
+        result
+    }
+
     /// How long a commit of `bytes` must wait, so that deletes do not outrun a sweep.
     pub(super) fn pause(&self, bytes: u64) -> Duration {
+        if self.holds.load(Ordering::Relaxed) > 0 {
+            return HELD_MAX;
+        }
         let Some((begun, expected)) = *self.sweep.lock() else { return Duration::ZERO };
         let reserve = self.reserve();
         let free = self.free_bytes().saturating_add(self.borrowed_bytes.load(Ordering::Relaxed));

@@ -40,11 +40,13 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 pub(super) struct Memtables {
     options: FjallOptions,
     overdue: Cell<u32>,
+    /// The limit that a small disk sets for the memtable of records, at the latest measurement.
+    bytes_max: Cell<u64>,
 }
 
 impl Memtables {
     pub(super) fn new(options: FjallOptions) -> Memtables {
-        Memtables { options, overdue: Cell::new(0) }
+        Memtables { options, overdue: Cell::new(0), bytes_max: Cell::new(u64::MAX) }
     }
 
     /// Delays a commit of `bytes` according to the backlog and the room on the disk, and seals
@@ -85,6 +87,7 @@ impl Memtables {
 
     /// The backlog, from 0 (writes at full speed) to 1 (writes wait).
     pub(super) fn measure(&self, engine: &Engine, health: &Health) -> f64 {
+        self.bytes_max.set(health.reserve().file_bytes_max());
         let part = |count: f64, (from, to): (f64, f64)| (count - from) / (to - from);
         let of = |space| {
             let tree = &engine.keyspace(space).tree;
@@ -101,7 +104,8 @@ impl Memtables {
     }
 
     fn limit(&self, space: Space) -> f64 {
-        self.options.memtable_bytes_of(space).max(1) as f64
+        let memtable_bytes = self.options.memtable_bytes.min(self.bytes_max.get());
+        FjallOptions { memtable_bytes, ..self.options }.memtable_bytes_of(space).max(1) as f64
     }
 }
 
@@ -113,7 +117,7 @@ fn wait_for_sweep(health: &Health, bytes: u64) {
     }
     let begun = Instant::now();
     while !pause.is_zero() {
-        sleep(pause.min(PAUSE_MAX));
+        sleep(pause.min(Duration::from_millis(10)));
         pause = health.pause(bytes).saturating_sub(begun.elapsed());
     }
 }

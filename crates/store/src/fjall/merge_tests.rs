@@ -218,7 +218,7 @@ async fn abandoned_merge_loses_nothing() {
     }
     let (records_before, keyspace) = (records(&*storage.view().unwrap()), storage.engine().records);
     let files = new_files::NewFiles::new(&keyspace.tree, storage.health.clone(), || true);
-    merge_hook::Hook { files, outlook: storage.outlook.clone() }
+    merge_hook::Hook::new(files, storage.outlook.clone())
         .during(|| keyspace.major_compact())
         .unwrap_err();
     drop((keyspace, storage));

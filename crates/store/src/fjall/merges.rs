@@ -10,6 +10,7 @@
 //! Each merge has a thread of its own, so a long one delays neither flushes nor short ones.
 
 use std::{
+    collections::BTreeSet,
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
@@ -22,12 +23,16 @@ use std::{
 };
 
 use fjall::AbstractTree;
-use lsm_tree::compaction::{MoveDown, PullDown};
+use lsm_tree::{
+    Table,
+    compaction::{MoveDown, PullDown},
+};
 use parking_lot::Mutex;
 
 use crate::{
     Space,
     fjall::{
+        draft::runs_of,
         engine::{Engine, join, spawn},
         health::Health,
         layout::LARGE,
@@ -138,8 +143,7 @@ impl Levels {
         let tree = &self.engine.keyspace(space).tree;
         // The lower lock first: it may be held for minutes.
         self.merge(space, &[level + 1, level], || {
-            let room = self.room_of_level(level, budget);
-            if room == 0 {
+            if self.room_of_level(level, budget) == 0 {
                 return Ok(false);
             }
             let unused = self.engine.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
@@ -150,10 +154,7 @@ impl Levels {
                 return Ok(true);
             }
             let bytes = self.input_bytes(space, level);
-            // Half of the reserve stays for deletes. And the engine's tables may be too large for
-            // the sweeps of a small disk.
-            let fits = bytes <= (room / 2).max(self.room_of_level(level, Budget::Spare));
-            if !fits || !self.health.reserve().is_small_file(bytes) {
+            if !self.fits_as_a_whole(level, bytes, budget) {
                 return self.sink_in_parts(space, level, budget, writes);
             }
             let _promise = self.promise(bytes);
@@ -163,6 +164,35 @@ impl Levels {
             if level > 1 || !self.has_free(bytes, Budget::Spare) {
                 self.engine.release_old_versions()?;
             }
+            Ok(true)
+        })
+    }
+
+    /// Moves `bytes` of live values out of these blob files. Only the last level may point to them.
+    /// Returns whether there was room.
+    pub(super) fn empty_blob_files(
+        self: &Arc<Self>,
+        emptied: &BTreeSet<u64>,
+        bytes: u64,
+        budget: Budget,
+    ) -> bool {
+        let tree = &self.engine.records.tree;
+        let bytes = bytes + self.bytes(Space::Records, LAST);
+        if !self.fits_as_a_whole(LAST, bytes, budget) {
+            // If the list is unreadable, the merge reports that.
+            let has_pointers = |table: &Table| {
+                table.list_blob_file_references().map_or(true, |files| {
+                    files.into_iter().flatten().any(|it| emptied.contains(&it.blob_file_id))
+                })
+            };
+            return self.renew(Space::Records, emptied, budget, has_pointers);
+        }
+        self.merge(Space::Records, &[LAST], || {
+            let _promise = self.promise(bytes);
+            let unused = self.engine.database.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
+            self.hook(Space::Records, budget)
+                .emptying(runs_of(tree)[LAST].concat(), emptied.clone())
+                .during(|| tree.compact(Arc::new(PullDown(LAST as u8, LAST as u8)), unused))?;
             Ok(true)
         })
     }
@@ -218,7 +248,7 @@ impl Levels {
     }
 
     fn hook(self: &Arc<Self>, space: Space, budget: Budget) -> Hook {
-        Hook { files: self.new_files(space, budget), outlook: self.outlook.clone() }
+        Hook::new(self.new_files(space, budget), self.outlook.clone())
     }
 
     pub(super) fn new_files(self: &Arc<Self>, space: Space, budget: Budget) -> NewFiles {

@@ -164,11 +164,14 @@ async fn full_disk_returns_the_space_of_a_tenth() {
             let put = |number| (Space::Records, key(number), Some(value.clone()));
             write_durably(&storage, (first..first + 200).map(put).collect()).await.unwrap();
         }
+        storage.flush(Space::Records);
         assert!(store_of(&storage).merge_levels(Space::Records, false, Budget::Spare).unwrap());
         let file_bytes = || levels.engine.records.disk_space();
         let before = file_bytes();
+        // The reserve depends on the size of the disk.
         leave_free(&levels, before / 5);
-        assert!(levels.health.is_full());
+        leave_free(&levels, levels.health.reserve().for_new_values() - 50_000);
+        assert!(levels.health.is_full() && levels.health.free_bytes() < before / 3);
 
         let deletes = (0..keys).step_by(10).map(|number| (Space::Records, key(number), None));
         write_durably(&storage, deletes.collect()).await.unwrap();

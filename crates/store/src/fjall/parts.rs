@@ -56,8 +56,8 @@ impl Levels {
             }
             let lower = runs[level + 1].concat();
             let room = self.room_of_level(level, budget);
-            // The other half of the room is for deletes and other merges.
-            let is_small = |part: &Part| part.bytes() <= (room / 2).min(PART_BYTES_MAX);
+            let bytes_max = self.part_bytes(room);
+            let is_small = |part: &Part| part.bytes() <= bytes_max;
             // Only level 0 has several runs. The oldest ones must sink first.
             let parts = |first: usize| Part::growing(level + 1, &runs[level][first..], &lower);
             let count = runs[level].len();
@@ -68,6 +68,14 @@ impl Levels {
                 return Ok(false);
             }
         }
+    }
+
+    /// The size of a part. Half of `room` stays for deletes and other merges, and so does the whole
+    /// reserve if there is enough space beyond it.
+    fn part_bytes(&self, room: u64) -> u64 {
+        let reserve = self.health.reserve();
+        let spare = self.health.free_bytes().saturating_sub(reserve.for_new_values());
+        (room / 2).min(spare.max(reserve.file_bytes_max())).min(PART_BYTES_MAX)
     }
 
     /// The part itself if it fits, or else the part that makes it smaller, if that one fits.
@@ -97,7 +105,7 @@ impl Levels {
             while let Some(first) = due.first() {
                 let room = self.room(budget);
                 // The values that a part moves need room, too.
-                let bytes_max = (room / 4).min(PART_BYTES_MAX);
+                let bytes_max = self.part_bytes(room) / 2;
                 let mut bytes = 0;
                 let fitting = due.iter().take_while(|table| {
                     bytes += table.metadata.file_size;

@@ -426,13 +426,7 @@ impl Store {
                 bytes += file.live_bytes;
                 emptied.insert(file.number);
             }
-            // If the list is unreadable, the merge reports that.
-            let has_pointers = |table: &Table| {
-                table.list_blob_file_references().map_or(true, |files| {
-                    files.into_iter().flatten().any(|it| emptied.contains(&it.blob_file_id))
-                })
-            };
-            if !levels.renew(Space::Records, &emptied, budget, has_pointers) {
+            if !levels.empty_blob_files(&emptied, bytes, budget) {
                 break;
             }
         }

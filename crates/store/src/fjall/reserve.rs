@@ -118,9 +118,10 @@ impl Reserve {
         file_bytes(self.base_bytes)
     }
 
-    /// Whether a sweep of the full disk could rewrite a file of this size within half of the base.
-    pub(super) fn is_small_file(&self, bytes: u64) -> bool {
-        bytes.min(FILE_BYTES_MAX) <= self.base_bytes / 2
+    /// No flush and no merge of the engine should write a larger file, because the reserve would
+    /// have to grow for it.
+    pub(super) fn file_bytes_max(&self) -> u64 {
+        if self.base_bytes == 0 { u64::MAX } else { self.base_bytes / 2 }
     }
 
     /// The pause before a write of `bytes`, so that the writes during `sweep` leave it its room.

@@ -83,6 +83,14 @@ impl Levels {
         if level == 0 { self.free_room(budget) } else { self.room(budget) }
     }
 
+    /// Whether the engine may merge `bytes` out of a level at once.
+    pub(super) fn fits_as_a_whole(&self, level: usize, bytes: u64, budget: Budget) -> bool {
+        // Half of the reserve stays for deletes.
+        let room = self.room_of_level(level, budget) / 2;
+        bytes <= room.max(self.room_of_level(level, Budget::Spare))
+            && bytes.min(FILE_BYTES_MAX) <= self.health.reserve().file_bytes_max()
+    }
+
     fn free_room(&self, budget: Budget) -> u64 {
         self.measure();
         self.health.free_bytes().saturating_sub(self.health.reserve().kept_bytes(budget))

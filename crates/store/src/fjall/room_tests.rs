@@ -189,7 +189,7 @@ async fn markers_wait_for_room_beyond_the_reserve() {
 }
 
 #[tokio::test]
-async fn urgent_merge_keeps_its_room_from_new_values() {
+async fn merge_of_flushes_runs_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, levels) = filled(dir.path()).await;
     let records = &levels.engine.records;
