@@ -71,9 +71,11 @@ class Cell:
         if self.event == "upgrade":
             machines.dyn = latest_release()
         machines.found(1)
+        before_mib = written_mib(machines)
         buckets, expiry = self.fill(machines)
         keys = sum(bucket.stored for bucket in buckets)
-        print(f"{self.name}: full with {keys} keys, after writing {written_mib(machines)} MiB")
+        fill_mib = written_mib(machines) - before_mib
+        print(f"{self.name}: full with {keys} keys, after writing {fill_mib} MiB")
         if self.event == "upgrade":
             machines.stop("n1")
             machines.dyn = new
@@ -185,7 +187,7 @@ def delete(machines: Machines, keys: Iterator[str]) -> None:
 
 
 def written_mib(machines: Machines) -> int:
-    """How much was written to the disk."""
+    """How much was written to the loop device, also for earlier disks."""
     device = machines.disks["n1"].path.stat().st_dev
     counts = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text()
     return int(counts.split()[6]) * 512 // MIB
