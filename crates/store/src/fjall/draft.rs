@@ -7,7 +7,7 @@
 //!
 //! Invariant: the key space takes the draft only if its files and its sealed memtables are still
 //! those from which the draft was made. The old tables are deleted only after the key space's own
-//! manifest has ceased to name them.
+//! manifest has ceased to name them, and its former manifest stays until then, too.
 
 use std::{
     collections::BTreeMap,
@@ -30,8 +30,8 @@ use crate::{
 /// How long an attempt waits for the flushes of the key space.
 const FLUSH_WAIT: Duration = Duration::from_secs(1);
 
-/// After so many drafts that flushes have overtaken, writes are held back during the next ones.
-const FREE_ATTEMPTS: u32 = 3;
+/// Flushes can overtake every draft of a busy store. So writes are held back during one in so many.
+const HOLD_PERIOD: u32 = 4;
 
 /// The runs of each level, newest first. A run is a sorted list of tables that do not overlap.
 type Runs = Vec<Vec<Vec<Table>>>;
@@ -114,18 +114,27 @@ impl Levels {
             rebuild(&draft, &runs, replacement)?;
             Ok(if take_over(tree, &draft, base) { Break(Some(old)) } else { Continue(()) })
         };
+        // The engine takes each version for stored, and deletes the manifests before it unless a
+        // snapshot needs them.
+        let database = &self.engine.database;
+        let keeps_manifest = database.snapshot();
         let mut attempts = 0;
         let replaced = loop {
             attempts += 1;
-            let is_free = attempts <= FREE_ATTEMPTS;
-            let outcome = if is_free { attempt() } else { self.health.holding_writes(attempt) };
+            // While the engine's worker compacts, no flush would end.
+            let holds = attempts % HOLD_PERIOD == 0 && database.active_compactions() == 0;
+            let outcome = if holds { self.health.holding_writes(attempt) } else { attempt() };
             if let Break(replaced) = outcome? {
                 break replaced;
             }
         };
         if let Some(old) = &replaced {
             // This adds nothing, but writes the manifest.
-            tree.register_tables(&[], None, None, &[], 0)?;
+            if let Err(error) = tree.register_tables(&[], None, None, &[], 0) {
+                // The next start may need the former manifest.
+                std::mem::forget(keeps_manifest);
+                return Err(error.into());
+            }
             old.iter().for_each(delete_when_unused);
         }
         remove_folder()?;

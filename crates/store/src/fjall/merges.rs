@@ -268,7 +268,7 @@ impl Levels {
             return merged;
         }
         if !self.has_ended() {
-            tracing::warn!(target: LOG_TARGET, "a merge has stopped, to leave room for deletes");
+            tracing::warn!(target: LOG_TARGET, "a merge has stopped, because the disk lacks room or its tables have moved");
             self.remove_unfinished(space);
         }
         Ok(false)

@@ -58,8 +58,8 @@ impl Part {
     }
 
     /// The part that only writes these tables of a level again.
-    pub(super) fn renewing(level: usize, tables: &[Table]) -> Part {
-        Part { level, upper: Vec::new(), lower: tables.to_vec(), end: None }
+    pub(super) fn renewing(level: usize, tables: Vec<Table>) -> Part {
+        Part { level, upper: Vec::new(), lower: tables, end: None }
     }
 
     /// The part that cuts the largest table of this one into smaller tables.
@@ -67,7 +67,7 @@ impl Part {
         let largest = self.tables().max_by_key(|it| it.metadata.file_size);
         let largest = largest.expect("a part has a table");
         if self.lower.iter().any(|table| table.id() == largest.id()) {
-            return Part::renewing(self.level, std::slice::from_ref(largest));
+            return Part::renewing(self.level, vec![largest.clone()]);
         }
         let upper = vec![vec![largest.clone()]];
         Part { level: self.level, upper, lower: Vec::new(), end: None }

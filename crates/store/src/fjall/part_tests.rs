@@ -47,7 +47,7 @@ fn any_part(levels: &Levels, level: usize, random: &mut StdRng) -> Option<(Part,
         let version = tree.current_version();
         let files = BTreeSet::from_iter(version.blob_files.list_ids().copied());
         let emptied = files.into_iter().filter(|_| random.random()).collect();
-        return Some((Part::renewing(LAST, &tables), emptied));
+        return Some((Part::renewing(LAST, tables), emptied));
     }
     let first = (0..runs[level].len()).choose(random)?;
     let part = Part::growing(level + 1, &runs[level][first..], &lower).choose(random)?;
@@ -152,30 +152,56 @@ async fn replacement_of_merged_tables_is_refused() {
 }
 
 #[tokio::test]
+async fn unwritten_manifest_leaves_the_former_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let (storage, levels, replacement) = with_merged_tables(dir.path()).await;
+    let keyspace = levels.engine.records.clone();
+    let next = keyspace.tree.current_version().id() + 1;
+    let in_the_way =
+        Vec::from_iter((next..next + 20).map(|id| keyspace.path().join(format!("v{id}"))));
+    in_the_way.iter().for_each(|path| std::fs::create_dir(path).unwrap());
+    levels.replace(Space::Records, &replacement).unwrap_err();
+    levels.engine.release_old_versions().unwrap();
+    in_the_way.iter().for_each(|path| std::fs::remove_dir(path).unwrap());
+    drop((replacement, keyspace, levels, storage));
+    let storage = open_with(dir.path(), MIB);
+    assert_eq!(storage.get(Space::Records, &[1]).unwrap().unwrap(), &b"c"[..]);
+}
+
+#[tokio::test]
 async fn full_disk_returns_the_space_of_a_tenth() {
-    for (keys, bytes) in [(20_000_u32, 400), (4_000, 2_000)] {
+    // In the second case, all tables point to the blob files, and are larger than the room.
+    for (keys, blob_period) in [(20_000_u32, u32::MAX), (12_000, 7)] {
         let dir = tempfile::tempdir().unwrap();
         let storage = open_with(dir.path(), MIB / 2);
         let levels = storage.levels.upgrade().unwrap();
         let key = |number: u32| Bytes::from(number.wrapping_mul(2_654_435_761).to_string());
-        let value = Bytes::from(vec![7; bytes]);
+        let value = |number: u32| vec![7; if number % blob_period == 1 { 2_000 } else { 400 }];
         leave_free(&levels, 30 * MIB);
         for first in (0..keys).step_by(200) {
-            let put = |number| (Space::Records, key(number), Some(value.clone()));
+            let put = |number| (Space::Records, key(number), Some(value(number).into()));
             write_durably(&storage, (first..first + 200).map(put).collect()).await.unwrap();
         }
         storage.flush(Space::Records);
         assert!(store_of(&storage).merge_levels(Space::Records, false, Budget::Spare).unwrap());
         let file_bytes = || levels.engine.records.disk_space();
         let before = file_bytes();
-        // The reserve depends on the size of the disk.
-        leave_free(&levels, before / 5);
-        leave_free(&levels, levels.health.reserve().for_new_values() - 50_000);
-        assert!(levels.health.is_full() && levels.health.free_bytes() < before / 3);
+        // As new values would, this takes all space beyond the reserve.
+        let fill = || {
+            if !levels.health.is_full() {
+                leave_free(&levels, levels.health.reserve().for_new_values() - 50_000);
+            }
+        };
+        leave_free(&levels, before / 3);
+        fill();
+        assert!(levels.health.free_bytes() < before / 3);
 
         let deletes = (0..keys).step_by(10).map(|number| (Space::Records, key(number), None));
         write_durably(&storage, deletes.collect()).await.unwrap();
-        eventually(|| (file_bytes() < before / 100 * 92).then_some(()));
+        eventually(|| {
+            fill();
+            (file_bytes() < before / 100 * 92).then_some(())
+        });
         assert_eq!(records(&*storage.view().unwrap()).len() as u32, keys / 10 * 9);
     }
 }

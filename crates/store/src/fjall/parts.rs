@@ -44,30 +44,41 @@ impl Levels {
         writes: impl Fn(u64) -> u64,
     ) -> fjall::Result<bool> {
         let tree = &self.engine.keyspace(space).tree;
-        let seqnos = |runs: &[Vec<Table>]| {
-            Vec::from_iter(runs.iter().flatten().map(Table::get_highest_seqno))
+        let seqnos = || {
+            let tables = runs_of(tree).swap_remove(level).concat();
+            tables.into_iter().map(|table| table.get_highest_seqno())
         };
         // Later flushes are left to the next merge.
-        let newest = seqnos(&runs_of(tree)[level]).into_iter().max();
-        loop {
-            let runs = runs_of(tree);
-            if seqnos(&runs[level]).into_iter().all(|seqno| Some(seqno) > newest) {
-                return Ok(true);
-            }
-            let lower = runs[level + 1].concat();
-            let room = self.room_of_level(level, budget);
-            let bytes_max = self.part_bytes(room);
-            let is_small = |part: &Part| part.bytes() <= bytes_max;
-            // Only level 0 has several runs. The oldest ones must sink first.
-            let parts = |first: usize| Part::growing(level + 1, &runs[level][first..], &lower);
-            let count = runs[level].len();
-            let part = (0..count).find_map(|first| parts(first).take_while(is_small).last());
-            let part = part.or_else(|| self.fitting(parts(count - 1).next()?, room, &writes));
-            let Some(part) = part else { return Ok(false) };
+        let newest = seqnos().max();
+        while seqnos().any(|seqno| Some(seqno) <= newest) {
+            let Some(part) = self.next_part(space, level, budget, &writes) else {
+                return Ok(false);
+            };
             if !self.run_part(space, part, &BTreeSet::new(), budget)? {
                 return Ok(false);
             }
         }
+        Ok(true)
+    }
+
+    /// The largest part that is small enough, or else the smallest one. `None` without room.
+    fn next_part(
+        &self,
+        space: Space,
+        level: usize,
+        budget: Budget,
+        writes: impl Fn(u64) -> u64,
+    ) -> Option<Part> {
+        let runs = runs_of(&self.engine.keyspace(space).tree);
+        let lower = runs[level + 1].concat();
+        let room = self.room_of_level(level, budget);
+        let bytes_max = self.part_bytes(room);
+        let is_small = |part: &Part| part.bytes() <= bytes_max;
+        // Only level 0 has several runs. The oldest ones must sink first.
+        let parts = |first: usize| Part::growing(level + 1, &runs[level][first..], &lower);
+        let oldest = runs[level].len().checked_sub(1)?;
+        let part = (0..=oldest).find_map(|first| parts(first).take_while(is_small).last());
+        part.or_else(|| self.fitting(parts(oldest).next()?, room, writes))
     }
 
     /// The size of a part. Half of `room` stays for deletes and other merges, and so does the whole
@@ -101,7 +112,6 @@ impl Levels {
         self.merge(space, &[LAST], || {
             let mut due = runs_of(tree)[LAST].concat();
             due.retain(is_due);
-            let mut due = &due[..];
             while let Some(first) = due.first() {
                 let room = self.room(budget);
                 // The values that a part moves need room, too.
@@ -111,18 +121,20 @@ impl Levels {
                     bytes += table.metadata.file_size;
                     bytes <= bytes_max
                 });
-                let (now, later) = due.split_at(fitting.count().max(1));
+                let count = fitting.count().max(1);
                 let fits = first.metadata.file_size <= room;
-                if !fits || !self.run_part(space, Part::renewing(LAST, now), emptied, budget)? {
+                let part = Part::renewing(LAST, due.drain(..count).collect());
+                if !fits || !self.run_part(space, part, emptied, budget)? {
                     return Ok(false);
                 }
-                due = later;
             }
             Ok(true)
         })
     }
 
     /// Writes a part, and waits until its old files are gone. Returns whether it is done.
+    ///
+    /// The caller must hold no other handle of the part's tables, because that keeps their files.
     fn run_part(
         self: &Arc<Self>,
         space: Space,

@@ -34,6 +34,9 @@ const DELETES_PART: u64 = 4;
 /// At most this part of the disk is kept for the journal, so that a tiny disk still takes values.
 const JOURNAL_PART: u64 = 4;
 
+/// A longer pause would soon count as a stalled disk, which refuses deletes.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// The free space that a merge may use.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Budget {
@@ -127,11 +130,13 @@ impl Reserve {
     /// The pause before a write of `bytes`, so that the writes during `sweep` leave it its room.
     ///
     /// At this rate, they would use up the remaining room just at the end of the sweep. The rate
-    /// never falls to zero, because another program may have taken that room.
+    /// never falls to zero, because another program may have taken that room. Only if the room is
+    /// used up can a pause exceed [`PAUSE_MAX`].
     pub(super) fn pause(&self, bytes: u64, free_bytes: u64, sweep: Duration) -> Duration {
         let least = (self.base_bytes / LAST_PART).min(LAST_BYTES_MAX) / 4;
         let room = free_bytes.saturating_sub(self.sweep_bytes + self.journal_bytes).max(least);
-        sweep.mul_f64(bytes as f64 / room.max(bytes).max(1) as f64)
+        let pause = sweep.mul_f64(bytes as f64 / room.max(bytes).max(1) as f64);
+        if room > least { pause.min(PAUSE_MAX) } else { pause }
     }
 }
 
@@ -171,7 +176,7 @@ mod tests {
             let free_bytes = reserve.sweep_bytes + reserve.journal_bytes + room * MIB;
             reserve.pause(MIB, free_bytes, Duration::from_secs(64)).as_millis()
         };
-        assert_eq!([512, 64, 4, 0].map(pause), [125, 1_000, 16_000, 16_000]);
+        assert_eq!([512, 128, 8, 4, 0].map(pause), [125, 500, 1_000, 16_000, 16_000]);
     }
 
     proptest! {
