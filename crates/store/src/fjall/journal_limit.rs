@@ -20,14 +20,12 @@ use crate::{
     fjall::{
         engine::{CLOCK_KEY, file_bytes, join, spawn},
         merges::Levels,
+        reserve::ONE_JOURNAL_BYTES,
         synced::{journal_number, journal_path},
     },
 };
 
 const LOG_TARGET: &str = "dynkv_node::storage::fjall::journal_limit";
-
-/// The engine begins a new journal at the first flush after the current one has nearly this size.
-pub(super) const ONE_JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The key spaces to flush until the oldest journal is gone, and whether each gets a marker first.
 /// Flushes of records cost the most, and often come by themselves. Markers are rarely needed.

@@ -2,7 +2,7 @@
 
 use std::{thread::sleep, time::Instant};
 
-use super::{journal_limit::ONE_JOURNAL_BYTES, *};
+use super::{reserve::ONE_JOURNAL_BYTES, *};
 
 /// No memtable fills up, so the test decides what is flushed.
 fn open(directory: &Path, journal_bytes_max: u64) -> FjallStorage {

@@ -23,12 +23,12 @@ use crate::{
     Space,
     fjall::{
         engine::{join, journal_bytes, spawn},
-        journal_limit::{ONE_JOURNAL_BYTES, release_oldest},
+        journal_limit::release_oldest,
         layout::LARGE,
         live::LiveBytes,
         markers::Markers,
         merges::{LAST, Levels},
-        reserve::Budget,
+        reserve::{Budget, ONE_JOURNAL_BYTES},
         rewrite::Rewrites,
     },
 };

@@ -6,8 +6,6 @@
 
 use std::time::Duration;
 
-use crate::fjall::journal_limit::ONE_JOURNAL_BYTES;
-
 const MIB: u64 = 1024 * 1024;
 
 /// The base of the reserve: this part of the disk, and at most this many bytes. Up to the limit,
@@ -20,6 +18,9 @@ const BASE_BYTES_MAX: u64 = 1024 * MIB;
 /// them until the merge has noticed the shortage and has removed its files.
 const LAST_PART: u64 = 8;
 const LAST_BYTES_MAX: u64 = 16 * MIB;
+
+/// The engine begins a new journal at the first flush after the current one has nearly this size.
+pub(super) const ONE_JOURNAL_BYTES: u64 = 64 * MIB;
 
 /// The engine ends a table or a blob file at about this size.
 pub(super) const FILE_BYTES_MAX: u64 = 64 * MIB;

@@ -17,10 +17,10 @@ use crate::{
     Rewrite, Space,
     fjall::{
         engine::{CLOCK_KEY, Engine, file_bytes, reason},
-        journal_limit::{ONE_JOURNAL_BYTES, journals, release_oldest},
+        journal_limit::{journals, release_oldest},
         merges::Levels,
         reclaim::{FLUSH_TIMEOUT, Store},
-        reserve::Budget,
+        reserve::{Budget, ONE_JOURNAL_BYTES},
         synced::journal_path,
     },
     problem::mebibytes,
