@@ -32,8 +32,8 @@ const FILE_BYTES_MIN: u64 = MIB / 4;
 /// Deletes get at least this part of the base, in addition to the room of a sweep.
 const DELETES_PART: u64 = 4;
 
-/// At most this part of the disk is kept for the journal, so that a tiny disk still takes values.
-const JOURNAL_PART: u64 = 4;
+/// A smaller disk keeps no room for the journal, because it would then take hardly any values.
+const JOURNAL_DISK_BYTES_MIN: u64 = 3 * ONE_JOURNAL_BYTES;
 
 /// A longer pause would soon count as a stalled disk, which refuses deletes.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -83,7 +83,7 @@ impl Reserve {
         let largest = needs.largest_file_bytes.max(needs.unflushed_bytes.min(FILE_BYTES_MAX));
         let sweep = last + largest.max(table) + table;
         let least = sweep + base_bytes / DELETES_PART;
-        let journal = ONE_JOURNAL_BYTES.min(disk_bytes / JOURNAL_PART);
+        let journal = if disk_bytes < JOURNAL_DISK_BYTES_MIN { 0 } else { ONE_JOURNAL_BYTES };
         Reserve {
             last_bytes: needs.unflushed_bytes + last,
             sweep_bytes: needs.unflushed_bytes + sweep,
