@@ -91,13 +91,16 @@ class Machines(Nodes):
             if aside := [path.name for path in self.folder.glob(f"{node}/data/store.*")]:
                 raise WrongError(f"{node} has given up its store: {aside}")
 
-    def run_until_sync(self, name: str, words: str, sync: int, path: str = "") -> bool:
+    def run_until_sync(
+        self, name: str, words: str, sync: int, path: str = "", after: str = ""
+    ) -> bool:
         """Starts a command, and stops it just before this sync of a file with `path` in its name.
 
+        The count begins at the first sync of a file with `after` in its name.
         Returns False if the command has ended or has begun to listen before.
         """
         library = str(self.folder.parent / "trap.so")
-        os.environ.update(LD_PRELOAD=library, TRAP_SYNC=str(sync), TRAP_PATH=path)
+        os.environ.update(LD_PRELOAD=library, TRAP_SYNC=str(sync), TRAP_PATH=path, TRAP_AFTER=after)
         try:
             self.spawn(name, words)
         finally:

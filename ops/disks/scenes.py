@@ -18,6 +18,8 @@ MODES = (COMMIT_NAMES, COMMIT_NOTHING)
 LARGE_BYTES = 100_000
 #: More than any start has.
 SYNCS_MAX = 200
+#: More than the replacement of the tables, and the writing of the next part, have together.
+PART_SYNCS = 24
 LOAD_SIZES = (10, 700, 5000, 200_000)
 WRITERS = 3
 
@@ -191,4 +193,34 @@ def compact(machines: Machines, is_short: bool) -> str:
     return f"cuts: {rounds}, keys: {len(machines.acknowledged)}"
 
 
-SCENES = {it.__name__: it for it in (method, first, errors, recovery, backup, load, compact, full)}
+def parts(machines: Machines, is_short: bool) -> str:
+    """The power fails at a sync of a key space, after a merge in parts has begun its first draft."""
+    machines.found(1)
+    syncs = range(1, PART_SYNCS, 7 if is_short else 1)
+    for sync, mode in itertools.product(syncs, MODES):
+        for size in LOAD_SIZES:
+            machines.write(size)
+        machines.kill("n1")
+        machines.run_until_sync("n1", machines.commands["n1"], sync, "keyspaces", "draft-")
+        # A merge in parts may begin by itself, and a run of `compact` may have too few syncs.
+        wait(f"sync {sync} of a merge in parts", lambda: is_trapped_by_compact(machines))
+        machines.power_off(mode)
+        machines.boot()
+        machines.check()
+    machines.run("compact")
+    machines.run("verify")
+    machines.check()
+    return f"cuts: {len(syncs) * len(MODES)}, keys: {len(machines.acknowledged)}"
+
+
+def is_trapped_by_compact(machines: Machines) -> bool:
+    """Whether n1 is stopped. Keeps a `dyn compact` running until then."""
+    command = machines.processes.get("compact")
+    if command is None or command.poll() is not None:
+        machines.spawn("compact", "compact --cluster admin.toml")
+    return machines.is_trapped("n1")
+
+
+SCENES = {
+    it.__name__: it for it in (method, first, errors, recovery, backup, load, compact, parts, full)
+}

@@ -1,5 +1,6 @@
 // Preloaded into a process, stops it just before its TRAP_SYNC-th sync of a file or folder whose
-// path contains TRAP_PATH. SIGCONT lets the sync go on.
+// path contains TRAP_PATH. It begins to count at the first path that contains TRAP_AFTER. SIGCONT
+// lets the sync go on.
 #define _GNU_SOURCE
 #include <limits.h>
 #include <signal.h>
@@ -10,11 +11,12 @@
 #include <unistd.h>
 
 static int sync_with(int call, int fd) {
-    static _Atomic int seen;
+    static _Atomic int counts, seen;
     char link[32], path[PATH_MAX] = "";
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, getenv("TRAP_PATH")) &&
-        ++seen == atoi(getenv("TRAP_SYNC")))
+    if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, getenv("TRAP_AFTER")))
+        counts = 1;
+    if (counts && strstr(path, getenv("TRAP_PATH")) && ++seen == atoi(getenv("TRAP_SYNC")))
         raise(SIGSTOP);
     return syscall(call, fd);
 }
