@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
 };
 
 use dynkv_partition::{Disk, Seat};
@@ -116,7 +116,7 @@ impl Partitions {
             DiskCheck::AllAsked => suffice() || connected.iter().all(is_done),
             DiskCheck::ByAdmission => true,
         };
-        is_checked && !self.is_old.load(Ordering::SeqCst)
+        is_checked && !self.is_old()
     }
 
     /// Notes that `node` has answered, since this run began, that it knows no later disk of this

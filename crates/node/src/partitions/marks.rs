@@ -29,7 +29,7 @@ pub(crate) enum MergeError {
     #[error("the state was read before this replica promised garbage collection round {}: the sender must read it again", .0.promise)]
     Behind(Marks),
     /// The other members have decided a round that this node has not agreed to, so its disk is old.
-    #[error("this node's disk has missed garbage collection round {}, so it is an old copy and is set aside", .0.decided)]
+    #[error("this node's disk has missed garbage collection round {}, so it is an old copy: it is set aside as soon as no partition waits for this node", .0.decided)]
     OldDisk(Marks),
     /// This node does not store the partition.
     #[error("this node does not hold partition {partition}")]
@@ -134,6 +134,10 @@ impl Partitions {
             self.found_old.notify_one();
         }
         MergeError::OldDisk(theirs)
+    }
+
+    pub(crate) fn is_old(&self) -> bool {
+        self.is_old.load(Ordering::SeqCst)
     }
 
     /// Stores the marks of a change with `tx`.

@@ -353,10 +353,13 @@ impl Store {
     fn return_space(&self, stale_percent: u64) -> fjall::Result<bool> {
         let levels = &self.levels;
         let engine = &levels.engine;
-        // Memtables become files, so that the engine can delete their journals.
-        self.flush(&Space::ALL)?;
+        // Another program may have taken their room, and the engine fails if a flush does.
+        let mut has_room = levels.can_flush(&Space::ALL);
+        if has_room {
+            // Memtables become files, so that the engine can delete their journals.
+            self.flush(&Space::ALL)?;
+        }
         release_oldest(levels, ONE_JOURNAL_BYTES)?;
-        let mut has_room = true;
         for space in LARGE {
             has_room &= self.merge_levels(space, false, Budget::Reserve)?;
         }
@@ -400,23 +403,27 @@ impl Store {
     /// for all of them.
     pub(super) fn rewrite_blobs(&self, percent: u64, budget: Budget) -> fjall::Result<bool> {
         let levels = &self.levels;
-        let mut stale = self.stale_files(percent);
+        let (mut stale, mut has_room) = (self.stale_files(percent), true);
         while levels.drop_dead_blob_files() {
             let version = levels.engine.records.tree.current_version();
             stale.retain(move |file| version.blob_files.contains_key(file.number));
-            let Some(first) = stale.pop() else { return Ok(true) };
+            let Some(first) = stale.pop() else { return Ok(has_room) };
             // The copies stay while one table after the other gets the new pointers.
             let small_table = 2 * levels.health.reserve().file_bytes();
             self.wait_for_room(first.live_bytes + small_table, budget)?;
-            if !levels.fits(first.live_bytes + levels.largest_table_bytes(), budget) {
+            if !levels.fits(first.live_bytes + levels.largest_table_of(Space::Records), budget) {
                 let is_large = |table: &Table| table.metadata.file_size > small_table;
                 levels.renew(Space::Records, &BTreeSet::new(), budget, is_large);
             }
             let room = levels.room(budget);
-            if room < first.live_bytes {
+            // A merge that ends halfway would keep both the file and the copies.
+            let Some(room) = room.checked_sub(levels.largest_table_of(Space::Records)) else {
                 break;
+            };
+            if room < first.live_bytes {
+                has_room = false;
+                continue;
             }
-            let room = room.saturating_sub(levels.largest_table_bytes());
             // The engine may begin to compact the hints at any time.
             let room = room - levels.engine.hints.disk_space().min(room / 4 * 3);
             let bytes_max = (self.live.get() / PASSES).max(128 * MIB).min(room / 2);

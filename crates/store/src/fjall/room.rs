@@ -38,12 +38,13 @@ impl Levels {
         });
     }
 
-    pub(super) fn largest_table_bytes(&self) -> u64 {
-        let largest = |space| {
-            let version = self.engine.keyspace(space).tree.current_version();
-            version.iter_tables().map(|table| table.metadata.file_size).max()
-        };
-        LARGE.into_iter().filter_map(largest).max().unwrap_or(0)
+    fn largest_table_bytes(&self) -> u64 {
+        LARGE.into_iter().map(|space| self.largest_table_of(space)).max().unwrap_or(0)
+    }
+
+    pub(super) fn largest_table_of(&self, space: Space) -> u64 {
+        let version = self.engine.keyspace(space).tree.current_version();
+        version.iter_tables().map(|table| table.metadata.file_size).max().unwrap_or(0)
     }
 
     fn largest_blob_file_bytes(&self) -> u64 {

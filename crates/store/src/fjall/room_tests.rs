@@ -71,6 +71,17 @@ async fn only_a_sweep_merges_into_the_reserve() {
 }
 
 #[tokio::test]
+async fn sweep_flushes_nothing_without_room() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open_with(dir.path(), 32 * MIB);
+    let levels = storage.levels.upgrade().unwrap();
+    storage.put(1, &[7; 2 * MIB as usize]).await.unwrap();
+    leave_free(&levels, MIB);
+    store_of(&storage).sweep().unwrap();
+    assert_eq!(files(&levels), BTreeSet::new());
+}
+
+#[tokio::test]
 async fn stopped_merge_removes_only_its_own_files() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, levels) = filled(dir.path()).await;

@@ -39,6 +39,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 const UNCHECKED: &str = "it has just started, and has yet to check its disk with its peers";
+const OLD: &str = "its store is an old copy, and is set aside as soon as no partition waits for it";
 const HINTS_UNKNOWN: &str = "it does not know its hints at the moment";
 /// A refill that keeps meeting this obstacle asks all members about all partitions.
 const FORMER_KEEPERS: &str = "it lists former keepers";
@@ -123,6 +124,7 @@ impl RedundancyWatch {
         });
         let obstacles = [
             match core.cluster.serving(&view) {
+                Ok(()) if core.partitions.is_old() => Some(OLD.into()),
                 Ok(()) => (!is_disk_checked(core, &view)).then(|| UNCHECKED.into()),
                 Err(reason) => Some(reason.to_string()),
             },
