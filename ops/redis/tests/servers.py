@@ -1,5 +1,6 @@
 """Real servers for the tests of the Redis port. DYN names the binary."""
 
+import json
 import os
 import signal
 import socket
@@ -133,6 +134,13 @@ class Cluster(Servers):
         wire = self.wire(self.address(node), self.tls)
         assert wire("AUTH", self.password) == "OK"
         return wire
+
+    def keys_led_by(self, node, prefix):
+        """Yields keys of the bucket `redis` whose first home replica is this node."""
+        for key in (f"{prefix}{number}" for number in range(1000)):
+            place = json.loads(self.run(f"ring locate redis/{key} --json"))
+            if place["home_replicas"][0]["node"] == node:
+                yield key
 
     def pause(self, node):
         assert self.real_limits
