@@ -82,10 +82,20 @@ impl Shop {
 
     /// Whether `/readyz` of a host succeeds.
     fn is_ready(&self, number: u8) -> bool {
-        let url = format!("https://{}.{number}:{PORT}/readyz", self.network);
+        self.probe(number, "readyz", &[])
+    }
+
+    /// Whether `/removable` of a host succeeds.
+    fn is_removable(&self, number: u8) -> bool {
+        let token = self.run("cert token probe --ca shop/ca --role reader").ok();
+        self.probe(number, "removable", &["--oauth2-bearer", token.trim()])
+    }
+
+    fn probe(&self, number: u8, path: &str, options: &[&str]) -> bool {
+        let url = format!("https://{}.{number}:{PORT}/{path}", self.network);
         let mut curl = Command::new("curl");
         curl.current_dir(&self.dir).args(["-fs", "--noproxy", "*", "--cacert", "shop/ca/ca.pem"]);
-        run(curl.arg(url)).code == Some(0)
+        run(curl.args(options).arg(url)).code == Some(0)
     }
 }
 
@@ -283,6 +293,38 @@ fn host_grows_and_shrinks_while_it_serves() {
     shop.check_keys();
     hosts[0].terminate();
     assert_eq!(hosts[0].wait_for_exit().0.code(), Some(0));
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+#[cfg(target_os = "linux")]
+fn host_stays_while_its_removed_node_has_stranded_writes() {
+    if Command::new("curl").arg("--version").output().is_err() {
+        return dynkv_tests::skip("curl is not installed");
+    }
+    let shop = Shop::new();
+    let steps = shop.init(&[2, 3, 4], &format!("db1={}.1,zone=z1,cores=4", shop.network)).ok();
+    let mut hosts = [1, 2, 3, 4].map(|number| shop.start(number, ""));
+    hosts.iter_mut().for_each(|host| wait_for(host, "listens", 1));
+    hosts[0].wait_for("listens");
+    shop.create(&steps);
+    hosts[0].kill();
+    until("db1-2 is removed", || {
+        let plan = shop.run("cluster plan --only-nodes --remove db1-2").stdout;
+        let plan = String::from_utf8(plan).unwrap();
+        let apply = plan.rsplit_once("dyn ").map(|(_, it)| it.replace("NODE", "db1-2"));
+        apply.is_some_and(|apply| shop.run(&apply).code == Some(0))
+    });
+    hosts[0] = shop.start(1, "");
+    until("the stranded writes are the only reason", || {
+        let reasons = String::from_utf8(shop.run("node removable db1 --json").stdout).unwrap();
+        let reasons = serde_json::from_str::<Value>(&reasons).unwrap()["reasons"].clone();
+        reasons[1].is_null() && reasons[0].to_string().contains("stranded on db1-2")
+    });
+    assert!(!shop.is_removable(1));
+    shop.run("cluster accept-loss db1-2").ok();
+    shop.run("node removable db1 --wait").ok();
+    until("the probe agrees", || shop.is_removable(1));
 }
 
 #[test]
