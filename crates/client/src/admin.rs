@@ -78,8 +78,15 @@ pub(crate) async fn ask<M: Message, T: Send>(
         (Target::Any, RetryPolicy::Once) => node_with_peer(inner, deadline).await,
         _ => None,
     };
-    let routing =
-        Routing { target, preferred, retry, class: Class::Foreground, deadline, trace: None };
+    let routing = Routing {
+        target,
+        preferred,
+        retry,
+        class: Class::Foreground,
+        deadline,
+        repeat_after: None,
+        trace: None,
+    };
     let answer = inner.call(routing, |_, _| frame.clone(), read).await;
     if let (Err(Error::Connect { .. }), Target::Node(node)) = (&answer, target)
         && let Some(problem) = inner.pool.refusal(node)

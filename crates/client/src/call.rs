@@ -8,6 +8,7 @@ use dynkv_ring::NodeId;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::attempts::{ATTEMPT_LIMIT_MIN, AttemptError, Attempts, NextStep, RetryPolicy};
+use crate::health::Time;
 use crate::inner::Inner;
 use crate::open_attempts::{Ended, OpenAttempts};
 use crate::reaction::reacts;
@@ -58,6 +59,8 @@ struct Call<'a> {
     attempts: Attempts,
     open: OpenAttempts<'a>,
     began_at: Instant,
+    /// Whether the node of the latest attempt has enough time.
+    time: Time,
     /// Watches the node that the request last left because of its silence.
     left: Option<SilenceWatch>,
 }
@@ -99,6 +102,7 @@ impl Inner {
             attempts: Attempts::new(routing.retry),
             open: OpenAttempts::default(),
             began_at: Instant::now(),
+            time: Time::Enough,
             left: None,
         };
         let Answered { is_overtaken } = call.run().await?;
@@ -206,6 +210,11 @@ impl Call<'_> {
 
     async fn attempt(&mut self, view: &ClusterView, node: NodeId) -> Result<Answered, NextStep> {
         let (inner, routing) = (self.inner, self.routing);
+        if let Some(moment) = routing.repeat_after.filter(|_| self.attempts.is_retry())
+            && let Some(ended) = self.pause(moment).await
+        {
+            return ended;
+        }
         let left = self.time_left();
         if left.is_zero() || left < ATTEMPT_LIMIT_MIN && self.attempts.count() > 0 {
             return Err(NextStep::GiveUp);
@@ -213,6 +222,7 @@ impl Call<'_> {
         let farthest = inner.pool.farthest();
         let limit = self.attempts.limit(left, farthest);
         self.attempts.note_limit(limit, farthest);
+        self.time = Time::of(limit, farthest);
         let connection = match self.connect(view, node, limit).await {
             Ok(connection) => connection,
             Err(error) => {
@@ -228,8 +238,24 @@ impl Call<'_> {
             trace.asked(node, routing.retry.only_reads(), &inner.reason(view, node, routing));
         });
         let asked = Asked::new(node, &connection, &frame);
+        self.time = Time::of(limit, farthest + asked.transfer);
         self.open.push(node, inner.ask(connection, node, routing, limit, frame));
         self.wait(asked).await
+    }
+
+    /// Waits until `moment`, unless an open attempt ends the call before.
+    async fn pause(&mut self, moment: Instant) -> Option<Result<Answered, NextStep>> {
+        loop {
+            tokio::select! {
+                biased;
+                Some(ended) = self.open.next() => {
+                    if let outcome @ (Ok(_) | Err(NextStep::GiveUp)) = self.judge(ended) {
+                        return Some(outcome);
+                    }
+                }
+                () = sleep_until(moment) => return None,
+            }
+        }
     }
 
     /// Connects to a node. If silence would leave the request unknown, it goes only to a node that
@@ -300,7 +326,7 @@ impl Call<'_> {
                     };
                     if is_silent || may_overtake() {
                         tracing::debug!(node = %asked.node, ?waited, "another node is asked as well");
-                        self.inner.note_problem(asked.node);
+                        self.inner.note_problem(asked.node, Time::Enough);
                         self.trace(|trace| trace.overtaken(asked.node, waited));
                         self.attempts.overtake(asked.node, waited);
                         return Err(NextStep::NextNode);
@@ -332,7 +358,7 @@ impl Call<'_> {
     fn judge(&mut self, Ended { node, is_overtaken, result }: Ended) -> Result<Answered, NextStep> {
         match result.and_then(|frame| (self.read)(&frame)) {
             Ok(answer) => {
-                self.inner.note_answer(node, self.routing, &answer);
+                self.inner.note_answer(node, self.routing, &answer, self.time);
                 self.trace(|trace| trace.answered(node, answer.trace));
                 Ok(Answered { is_overtaken })
             }
@@ -350,7 +376,7 @@ impl Call<'_> {
     }
 
     fn failed(&mut self, node: NodeId, error: AttemptError) -> NextStep {
-        self.inner.note_error(node, &error);
+        self.inner.note_error(node, &error, self.time);
         self.trace(|trace| trace.failed(node, &error));
         self.attempts.record(node, error)
     }

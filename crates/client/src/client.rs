@@ -251,6 +251,12 @@ impl Client {
         self.inner.view()
     }
 
+    /// How often this client has left a failed node, so that other replicas
+    /// [lead](ChangeMap::at_leader) its keys.
+    pub fn leaders_left(&self) -> u64 {
+        self.inner.health.lock().leaders_left
+    }
+
     /// Asks a node for its view of the cluster, merges it into the client's, and returns the
     /// result.
     ///

@@ -89,6 +89,7 @@ impl Inner {
             retry: RetryPolicy::Read,
             class: Class::Foreground,
             deadline,
+            repeat_after: None,
             trace: None,
         };
         let frame = Frame::new(&Clock { partition: partition.0 }, Bytes::new());

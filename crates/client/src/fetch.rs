@@ -69,6 +69,7 @@ impl Client {
                 retry: RetryPolicy::Read,
                 class: Class::Background,
                 deadline: deadline(&inner, Some(timeout)),
+                repeat_after: None,
                 trace: None,
             };
             let read = |frame: &Frame| {

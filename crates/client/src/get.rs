@@ -298,6 +298,7 @@ impl Get {
             retry: if touch.is_some() { RetryPolicy::Put } else { RetryPolicy::Read },
             class: Class::Foreground,
             deadline,
+            repeat_after: None,
             trace,
         };
         let request = |timeout_ms, _: &Attempts| {

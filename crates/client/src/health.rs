@@ -53,6 +53,42 @@ pub(crate) enum Reach {
     Down,
 }
 
+/// The time that an attempt leaves its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Time {
+    Enough,
+    /// Its caller gives up before the node counts as slow, so a healthy node can fail, too.
+    TooLittle,
+}
+
+impl Time {
+    /// The attempt may take `extra` longer than usual, because of its length and of far replicas.
+    pub(crate) fn of(limit: Duration, extra: Duration) -> Time {
+        if limit < SLOW_MIN + extra { Time::TooLittle } else { Time::Enough }
+    }
+}
+
+/// The time that recent failures add to a node's latency.
+#[derive(Clone, Copy, Debug, Default)]
+struct Penalty {
+    /// Its size at `failed_at`.
+    size: Duration,
+    failed_at: Option<Instant>,
+}
+
+impl Penalty {
+    fn left(self, now: Instant) -> Duration {
+        let Some(failed_at) = self.failed_at else { return Duration::ZERO };
+        let age = now.saturating_duration_since(failed_at).as_secs_f64();
+        self.size.mul_f64((-age / PENALTY_HALF_LIFE.as_secs_f64()).exp2())
+    }
+
+    fn raise(&mut self, now: Instant) {
+        self.size = (self.left(now) * 2).clamp(PENALTY_FIRST, PENALTY_MAX);
+        self.failed_at = Some(now);
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct NodeHealth {
     /// Exponentially weighted mean of the latencies.
@@ -60,24 +96,21 @@ struct NodeHealth {
     measured_at: Option<Instant>,
     /// When the node was last ranked first so that it is measured again.
     tried_at: Option<Instant>,
-    /// The penalty at `failed_at`.
-    penalty: Duration,
-    failed_at: Option<Instant>,
+    /// When it was last probed because of a failure with too little time.
+    probed_at: Option<Instant>,
+    /// For all failures, and for those with enough time. Only these move a leader.
+    penalty: Penalty,
+    penalty_as_leader: Penalty,
+    /// Whether another replica has led in its place when it was last the first one.
+    is_left: bool,
     /// Whether the node is in this process, and gets its requests in memory.
     is_direct: bool,
 }
 
 impl NodeHealth {
-    /// What is left of the penalty.
-    fn penalty(&self, now: Instant) -> Duration {
-        let Some(failed_at) = self.failed_at else { return Duration::ZERO };
-        let age = now.saturating_duration_since(failed_at).as_secs_f64();
-        self.penalty.mul_f64((-age / PENALTY_HALF_LIFE.as_secs_f64()).exp2())
-    }
-
     fn cost(&self, now: Instant) -> Duration {
         let latency = if self.is_direct { self.latency / DIRECT_FACTOR } else { self.latency };
-        latency + self.penalty(now)
+        latency + self.penalty.left(now)
     }
 
     fn is_stale(&self, now: Instant) -> bool {
@@ -85,7 +118,7 @@ impl NodeHealth {
             |at: Option<Instant>, age| at.is_none_or(|at| now.saturating_duration_since(at) >= age);
         older(self.measured_at, STALE)
             && older(self.tried_at, TRIAL_PAUSE)
-            && self.penalty(now) < PENALTY_MIN
+            && self.penalty.left(now) < PENALTY_MIN
     }
 }
 
@@ -95,11 +128,13 @@ pub(crate) struct Health {
     nodes: BTreeMap<NodeId, NodeHealth>,
     /// The requests that may go to another node because the first one is slow, in percent of one.
     extra_percent: u32,
+    /// How often a leader was left.
+    pub(crate) leaders_left: u64,
 }
 
 impl Default for Health {
     fn default() -> Health {
-        Health { nodes: BTreeMap::new(), extra_percent: 100 * EXTRA_MAX }
+        Health { nodes: BTreeMap::new(), extra_percent: 100 * EXTRA_MAX, leaders_left: 0 }
     }
 }
 
@@ -108,7 +143,7 @@ impl Health {
     pub(crate) fn answered(&mut self, node: NodeId, latency: Duration, now: Instant) {
         self.extra_percent = (self.extra_percent + EXTRA_PERCENT).min(100 * EXTRA_MAX);
         let node = self.nodes.entry(node).or_default();
-        node.failed_at = None;
+        (node.penalty, node.penalty_as_leader) = Default::default();
         let age = node.measured_at.map(|at| now.saturating_duration_since(at));
         if age.is_some_and(|age| age < SAMPLE_PERIOD) {
             return;
@@ -125,10 +160,37 @@ impl Health {
     }
 
     /// Records a failure that makes other nodes the better choice for a while.
-    pub(crate) fn failed(&mut self, node: NodeId, now: Instant) {
+    pub(crate) fn failed(&mut self, node: NodeId, time: Time, now: Instant) {
         let node = self.nodes.entry(node).or_default();
-        node.penalty = (node.penalty(now) * 2).clamp(PENALTY_FIRST, PENALTY_MAX);
-        node.failed_at = Some(now);
+        node.penalty.raise(now);
+        if time == Time::Enough {
+            node.penalty_as_leader.raise(now);
+        }
+    }
+
+    /// Whether a probe of `node` is due. It then counts as begun.
+    pub(crate) fn begins_probe(&mut self, node: NodeId, now: Instant) -> bool {
+        let probed_at = &mut self.nodes.entry(node).or_default().probed_at;
+        let is_due = probed_at.is_none_or(|at| now.saturating_duration_since(at) >= SLOW_MIN);
+        if is_due {
+            *probed_at = Some(now);
+        }
+        is_due
+    }
+
+    /// Whether `node` has not failed recently, except for lack of time.
+    pub(crate) fn may_lead(&self, node: NodeId, now: Instant) -> bool {
+        self.nodes.get(&node).is_none_or(|node| node.penalty_as_leader.left(now) < PENALTY_MIN)
+    }
+
+    /// Moves the sick ones of these home replicas to the end, and keeps the order of the others.
+    pub(crate) fn put_leader_first(&mut self, homes: &mut [(NodeId, Reach)], now: Instant) {
+        let Some(&(first, _)) = homes.first() else { return };
+        homes.sort_by_key(|&(node, reach)| (reach == Reach::Down, !self.may_lead(node, now)));
+        let is_left = homes[0].0 != first;
+        let was_left = &mut self.nodes.entry(first).or_default().is_left;
+        self.leaders_left += u64::from(is_left && !*was_left);
+        *was_left = is_left;
     }
 
     /// Whether a request that `node` has not answered for `waited` may go to another node as well.
@@ -155,7 +217,7 @@ impl Health {
 
     /// Whether `node` has failed recently.
     pub(crate) fn is_suspect(&self, node: NodeId, now: Instant) -> bool {
-        self.nodes.get(&node).is_some_and(|node| node.penalty(now) >= PENALTY_MIN)
+        self.nodes.get(&node).is_some_and(|node| node.penalty.left(now) >= PENALTY_MIN)
     }
 
     /// Sorts `candidates`, best first: connected nodes before the others, then by latency,
@@ -242,8 +304,22 @@ mod tests {
         assert_eq!(order(&mut health, None, now), [node(3), node(2), node(1)]);
         let mut health = measured(now);
         health.set_direct(node(1));
-        health.failed(node(1), now);
+        health.failed(node(1), Time::Enough, now);
         assert_eq!(order(&mut health, None, now), [node(3), node(2), node(1)]);
+    }
+
+    #[test]
+    fn only_a_failure_with_enough_time_moves_a_leader() {
+        let now = Instant::now();
+        let mut health = measured(now);
+        for (limit, leader, left) in [(ms(1), 3, 0), (ms(99), 3, 0), (ms(100), 1, 1), (ms(1), 1, 1)]
+        {
+            health.failed(node(3), Time::of(limit, ms(0)), now);
+            let mut homes = [3, 1, 2].map(|n| (node(n), Reach::Up));
+            health.put_leader_first(&mut homes, now);
+            assert_eq!((homes[0].0, health.leaders_left), (node(leader), left));
+            assert_eq!(order(&mut health, None, now)[2], node(3));
+        }
     }
 
     #[test]
@@ -253,7 +329,7 @@ mod tests {
         assert_eq!(order(&mut health, None, now), [node(3), node(2), node(1)]);
         assert_eq!(order(&mut health, Some(1), now), [node(1), node(3), node(2)]);
         assert_eq!(order(&mut health, Some(9), now), [node(3), node(2), node(1)]);
-        health.failed(node(1), now);
+        health.failed(node(1), Time::Enough, now);
         assert_eq!(order(&mut health, Some(1), now), [node(3), node(2), node(1)]);
     }
 
@@ -269,7 +345,7 @@ mod tests {
         let mut health = Health::default();
         health.answered(node(1), ms(250), now);
         assert_eq!(first(&mut health), node(1));
-        health.failed(node(1), now);
+        health.failed(node(1), Time::Enough, now);
         assert_eq!(first(&mut health), node(2));
     }
 
@@ -289,7 +365,7 @@ mod tests {
     fn penalty_decays() {
         let mut now = Instant::now();
         let mut health = measured(now);
-        health.failed(node(3), now);
+        health.failed(node(3), Time::Enough, now);
         assert_eq!(order(&mut health, None, now), [node(2), node(1), node(3)]);
         // The penalty of n3 decays below the latencies of n1 and n2, which must not become stale.
         for _ in 0..20 {
@@ -305,7 +381,7 @@ mod tests {
         let now = Instant::now();
         let mut health = measured(now);
         for _ in 0..100 {
-            health.failed(node(3), now);
+            health.failed(node(3), Time::Enough, now);
         }
         let cost = health.nodes[&node(3)].cost(now);
         assert_eq!(cost, PENALTY_MAX + ms(10));
@@ -355,7 +431,7 @@ mod tests {
             let now = Instant::now();
             let mut health = Health::default();
             for &n in &failed {
-                health.failed(node(n), now);
+                health.failed(node(n), Time::Enough, now);
             }
             let reaches = [Reach::Up, Reach::Unknown, Reach::Down];
             let before: Vec<_> =

@@ -43,6 +43,7 @@ pub(crate) async fn page(
             retry: RetryPolicy::Page,
             class: Class::Background,
             deadline,
+            repeat_after: None,
             trace: None,
         };
         let request = |timeout_ms, _: &Attempts| {

@@ -11,16 +11,19 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     ChangeId, Delivery, Digest, EditMap, EditMapReply, Element, FailureCode, Feature, Frame, Hops,
-    Lifetime, MapLife, Restore, Version,
+    Lifetime, MapLife, Outcome, Restore, Unread, Version,
 };
 use dynkv_ring::{PartitionId, Position};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::inner::{Inner, deadline};
 use crate::key::check_key;
 use crate::request::{Answer, Routing, Target, read_reply};
 use crate::{Context, Error, Get, MapContext, Stored, put};
+
+/// The repetition of a change [is late](ChangeMap::on_unread) after this time.
+const REPETITION_TIME: Duration = Duration::from_millis(250);
 
 /// A change of a map or a set, created by [`Client::change`](crate::Client::change). Await it to
 /// send it.
@@ -63,6 +66,8 @@ pub struct ChangeMap {
     expected_tag: Option<Digest>,
     is_ordered: bool,
     is_rewrite: bool,
+    /// The rule of the first attempt, and the moment from which that attempt is late.
+    unread: Option<(Unread, Instant)>,
     retry: bool,
     r: Option<u8>,
     pr: Option<u8>,
@@ -92,6 +97,7 @@ impl ChangeMap {
             expected_tag: None,
             is_ordered: false,
             is_rewrite: false,
+            unread: None,
             retry: false,
             r: None,
             pr: None,
@@ -145,7 +151,8 @@ impl ChangeMap {
     ///
     /// The change fails with [`FailureCode::Context`] if the [leader](ChangeMap::at_leader) has an
     /// element that was not read. If both changes are [without an id](ChangeMap::without_id), it
-    /// replaces that element instead. Nodes before 0.1.7 just clear the map.
+    /// replaces that element instead, however late it arrives: [`on_unread`](ChangeMap::on_unread)
+    /// has safer rules. Nodes before 0.1.7 just clear the map.
     pub fn rewrite(mut self) -> ChangeMap {
         self.is_rewrite = true;
         self.clear().at_leader()
@@ -231,6 +238,17 @@ impl ChangeMap {
     pub fn in_order(mut self) -> ChangeMap {
         self.is_ordered = true;
         self.at_leader()
+    }
+
+    /// Says what a [rewrite](ChangeMap::rewrite) or an [ordered](ChangeMap::in_order) change does
+    /// if its fields have changed since the read. Nodes before 0.1.8 ignore this.
+    ///
+    /// Before `late_from`, the client neither repeats the change nor reports an unknown outcome.
+    /// Afterwards, the change fails with [`FailureCode::Context`] instead of replacing an unread
+    /// element or a later lifetime. A repetition follows [`Unread::Keep`].
+    pub fn on_unread(mut self, unread: Unread, late_from: Instant) -> ChangeMap {
+        self.unread = Some((unread, late_from));
+        self
     }
 
     /// The id of this change. Default: one with the time of the cluster. With an id of the caller,
@@ -422,7 +440,9 @@ impl ChangeMap {
             && matches!(&sent, Err(Error::Unknown { .. }))
             && Instant::now() < deadline
         {
-            sent = self.send(id, Delivery::WithId, deadline).await.map_err(Error::after_unknown);
+            let repetition = ChangeMap { retry: true, ..self.clone() };
+            let repeated = Box::pin(repetition.send(id, Delivery::WithId, deadline));
+            sent = repeated.await.map_err(Error::after_unknown);
         }
         if sent.as_ref().is_err_and(|error| error.code() == Some(FailureCode::ChangeTime)) {
             self.inner.told.lock().clear();
@@ -452,6 +472,10 @@ impl ChangeMap {
         // If all clients count at one replica, it has one tally, and its quantities are current.
         let counts = self.elements.iter().any(|element| element.value.is_none());
         let target = if counts || self.is_at_leader { Target::Leader } else { Target::Partition };
+        let mut late_from = self.unread.map(|(_, moment)| moment.min(deadline));
+        if late_from.is_some() {
+            self.inner.learn_time().await;
+        }
         let routing = Routing {
             target: target(partition),
             preferred: covered.as_ref().and_then(|token| token.fastest),
@@ -462,6 +486,7 @@ impl ChangeMap {
             },
             class: Class::Foreground,
             deadline,
+            repeat_after: late_from,
             trace: None,
         };
         let mut message = EditMap::new(dynkv_proto::ChangeMap {
@@ -490,6 +515,12 @@ impl ChangeMap {
             // After an attempt that may have been applied, the change must keep its id.
             let keeps_id = attempts.is_retry() && delivery == Delivery::WithIdUnlessBusy;
             message.delivery = if keeps_id { Delivery::WithId } else { delivery };
+            message.unread = self.unread.map(|(unread, _)| unread);
+            if late_from.is_some() && (attempts.is_retry() || self.retry) {
+                message.unread = Some(Unread::Keep);
+                late_from = Some((Instant::now() + REPETITION_TIME).min(deadline));
+            }
+            message.late_from_ms = late_from.and_then(|moment| self.inner.time_ms_at(moment));
             match &self.restored {
                 Some(_) => {
                     let mut restore = Restore::new(message.change.clone());
@@ -501,8 +532,13 @@ impl ChangeMap {
             }
         };
         let read = |frame: &Frame| if is_edit { read_edit(frame) } else { put::read(frame) };
-        let stored = self.inner.call(routing, request, read).await?;
-        Ok(Stored { put_id: id.into(), ..stored })
+        let stored = self.inner.call(routing, request, read).await;
+        if let Some(moment) = late_from
+            && stored.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown)
+        {
+            sleep_until(moment).await;
+        }
+        Ok(Stored { put_id: id.into(), ..stored? })
     }
 
     /// The outcome of a retry stays unknown: the change that it repeats may have been carried out.

@@ -127,7 +127,7 @@ impl Write {
         let (mut repeat_after, mut is_repeated) = (None, false);
         let (preferred, retry) = match if_tag {
             Some(_) if inner.view().features().is_enabled(Feature::Resilience) => {
-                (inner.leader(partition), RetryPolicy::Promised)
+                (None, RetryPolicy::Promised)
             }
             // Other nodes would forward the write to this one.
             Some(_) => {
@@ -135,13 +135,16 @@ impl Write {
             }
             None => (preferred.filter(|_| !self.is_at_leader), RetryPolicy::Put),
         };
-        let target = if self.is_at_leader { Target::Leader } else { Target::Partition };
+        // Two leaders of a key delay each other.
+        let is_at_leader = self.is_at_leader || retry == RetryPolicy::Promised;
+        let target = if is_at_leader { Target::Leader } else { Target::Partition };
         let routing = Routing {
             target: target(partition),
             preferred,
             retry,
             class: Class::Foreground,
             deadline,
+            repeat_after: None,
             trace: self.trace.clone(),
         };
         let mut message = dynkv_proto::Put {

@@ -10,6 +10,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout, t
 
 use crate::Error;
 use crate::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::health::Time;
 use crate::inner::Inner;
 use crate::request::{Routing, Target, Tier, read_reply};
 
@@ -80,6 +81,7 @@ impl Inner {
             retry: RetryPolicy::Read,
             class: Class::Foreground,
             deadline,
+            repeat_after: None,
             trace: None,
         };
         let view = self.view();
@@ -96,7 +98,7 @@ impl Inner {
             match answered.await.and_then(|frame| self.merge_view(&frame)) {
                 Ok(()) => return Ok(()),
                 Err(error) => {
-                    self.note_error(node, &error);
+                    self.note_error(node, &error, Time::of(limit, Duration::ZERO));
                     attempts.record(node, error);
                 }
             }

@@ -12,8 +12,9 @@ use dynkv_ring::{NodeId, PartitionId, Status};
 use tokio::time::Instant;
 
 use crate::attempts::{AttemptError, RetryPolicy};
-use crate::health::Reach;
+use crate::health::{Reach, Time};
 use crate::inner::Inner;
+use crate::reaction::reacts;
 use crate::redirects::Routes;
 use crate::view::ClusterView;
 use crate::{Error, Trace, hosts};
@@ -53,6 +54,8 @@ pub(crate) struct Routing {
     pub(crate) retry: RetryPolicy,
     pub(crate) class: Class,
     pub(crate) deadline: Instant,
+    /// Until this moment, no attempt follows one that may have been carried out.
+    pub(crate) repeat_after: Option<Instant>,
     /// Where the steps are recorded, if the caller wants to see them.
     pub(crate) trace: Option<Trace>,
 }
@@ -114,7 +117,7 @@ impl Inner {
                     Target::Leader(_) => self.sick_last(direct),
                     _ => self.rank(direct, preferred),
                 };
-                self.near_first(view, &mut nodes);
+                self.near_first(view, &mut nodes, matches!(routing.target, Target::Leader(_)));
                 if !forwarding.is_empty() {
                     nodes.extend(self.rank(forwarding, None));
                 }
@@ -148,22 +151,10 @@ impl Inner {
         }
     }
 
-    /// The home replica that should lead conditional writes: the first one in good health. All
-    /// clients of a region choose alike, because two leaders of a key delay each other.
-    pub(crate) fn leader(&self, partition: PartitionId) -> Option<NodeId> {
-        let view = self.view();
-        let mut homes = self.sick_last(view.ring().homes(partition).to_vec());
-        self.near_first(&view, &mut homes);
-        let &(home, reach) = homes.first()?;
-        (reach != Reach::Down && !self.health.lock().is_suspect(home, Instant::now()))
-            .then_some(home)
-    }
-
     fn sick_last(&self, nodes: Vec<NodeId>) -> Vec<(NodeId, Reach)> {
         let mut nodes: Vec<_> =
             nodes.into_iter().map(|node| (node, self.pool.reach(node))).collect();
-        let (health, now) = (self.health.lock(), Instant::now());
-        nodes.sort_by_key(|(node, reach)| (*reach == Reach::Down, health.is_suspect(*node, now)));
+        self.health.lock().put_leader_first(&mut nodes, Instant::now());
         nodes
     }
 
@@ -190,7 +181,7 @@ impl Inner {
             |(id, reach): &(NodeId, Reach)| *reach == Reach::Down || health.is_suspect(*id, now);
         hosts::take_in_turn(&mut nodes, host_of, is_sick);
         drop(health);
-        self.near_first(view, &mut nodes);
+        self.near_first(view, &mut nodes, false);
         nodes.sort_by_key(|(id, _)| Some(*id) != first);
         nodes
     }
@@ -303,10 +294,16 @@ impl Inner {
     }
 
     /// Records what an answer of `node` says about the view and about forwarding.
-    pub(crate) fn note_answer<T>(&self, node: NodeId, routing: &Routing, answer: &Answer<T>) {
+    pub(crate) fn note_answer<T>(
+        &self,
+        node: NodeId,
+        routing: &Routing,
+        answer: &Answer<T>,
+        time: Time,
+    ) {
         self.note_digest(node, answer.view);
         if answer.is_partial {
-            return self.note_problem(node);
+            return self.note_problem(node, time);
         }
         if let Target::Partition(partition) | Target::Leader(partition) = routing.target
             && answer.coordinator.is_some()
@@ -317,30 +314,42 @@ impl Inner {
     }
 
     /// Makes other nodes the better choice for a while if `error` shows that `node` has a problem.
-    pub(crate) fn note_error(&self, node: NodeId, error: &AttemptError) {
-        let has_problem = match error {
-            AttemptError::NotSent(_) | AttemptError::NoAnswer(_) | AttemptError::Damaged(_) => true,
-            AttemptError::Failure(Failure { code: FailureCode::Late, .. }) => {
-                return self.doubt_time();
-            }
-            AttemptError::Failure(failure) => matches!(
-                failure.code,
-                FailureCode::NotServing
-                    | FailureCode::Quorum
-                    | FailureCode::Timeout
-                    | FailureCode::Overloaded
-                    | FailureCode::Storage
-                    | FailureCode::NoAnswer
-            ),
-        };
-        if has_problem {
-            self.note_problem(node);
+    pub(crate) fn note_error(&self, node: NodeId, error: &AttemptError, time: Time) {
+        use FailureCode::{Late, NoAnswer, NotServing, Overloaded, Quorum, Storage, Timeout};
+        match error {
+            AttemptError::NotSent(_) | AttemptError::NoAnswer(_) => self.note_problem(node, time),
+            AttemptError::Damaged(_) => self.note_problem(node, Time::Enough),
+            AttemptError::Failure(failure) => match failure.code {
+                Late => self.doubt_time(),
+                NotServing | Storage => self.note_problem(node, Time::Enough),
+                Quorum | Timeout | Overloaded | NoAnswer => self.note_problem(node, time),
+                _ => {}
+            },
         }
     }
 
-    pub(crate) fn note_problem(&self, node: NodeId) {
-        self.health.lock().failed(node, Instant::now());
+    /// A node that had too little time stays a leader, unless a probe then finds it silent.
+    pub(crate) fn note_problem(&self, node: NodeId, time: Time) {
+        let now = Instant::now();
+        self.health.lock().failed(node, time, now);
         self.redirects.lock().failed(node);
+        if time == Time::TooLittle
+            && self.health.lock().begins_probe(node, now)
+            && let Some(inner) = self.weak_self.upgrade()
+        {
+            self.pool.runtime().spawn(async move { inner.probe(node).await });
+        }
+    }
+
+    /// A node to which no connection succeeds counts as down anyway.
+    async fn probe(&self, node: NodeId) {
+        let view = self.view();
+        let address = view.node(&node).map(|info| info.address.as_str());
+        if let Ok(connection) = self.pool.connection(node, address, CONNECT_PATIENCE).await
+            && !reacts(&connection).await
+        {
+            self.health.lock().failed(node, Time::Enough, Instant::now());
+        }
     }
 }
 

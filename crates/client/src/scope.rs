@@ -126,14 +126,20 @@ impl Inner {
         apart.take(NEAR_HOSTS_MAX).map(|member| member.id).chain(homes.iter().copied()).collect()
     }
 
-    /// Puts the healthy nodes of the client's region first, and otherwise keeps the order.
-    pub(crate) fn near_first(&self, view: &ClusterView, nodes: &mut [(NodeId, Reach)]) {
+    /// Puts the healthy nodes of the client's region first, and otherwise keeps the order. If the
+    /// first one `leads`, a failure for lack of time does not count.
+    pub(crate) fn near_first(
+        &self,
+        view: &ClusterView,
+        nodes: &mut [(NodeId, Reach)],
+        leads: bool,
+    ) {
         let Some(region) = self.region(view) else { return };
         let (health, now) = (self.health.lock(), Instant::now());
         nodes.sort_by_key(|(node, reach)| {
             view.membership().regions().of(node) != Some(region)
                 || *reach == Reach::Down
-                || health.is_suspect(*node, now)
+                || if leads { !health.may_lead(*node, now) } else { health.is_suspect(*node, now) }
         });
     }
 }

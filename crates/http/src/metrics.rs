@@ -58,6 +58,7 @@ pub(crate) struct Metrics {
     pub(crate) connections_over_limit: Counter,
     pub(crate) handshakes_failed: Counter,
     pub(crate) crashes: Counter,
+    pub(crate) leaders_left: Counter,
     pub(crate) body_bytes: Gauge,
     pub(crate) waiting: Gauge,
     pub(crate) viewers: Gauge,
@@ -79,6 +80,7 @@ impl Metrics {
             connections_over_limit: Counter::default(),
             handshakes_failed: Counter::default(),
             crashes: Counter::default(),
+            leaders_left: Counter::default(),
             body_bytes: Gauge::default(),
             waiting: Gauge::default(),
             viewers: Gauge::default(),
@@ -124,6 +126,11 @@ impl Metrics {
             handshakes_failed.clone(),
         );
         registry.register("crashes", "Connections that a bug has ended", crashes.clone());
+        registry.register(
+            "leaders_left",
+            "Times that the gateway has left a failed node, so that other replicas lead its keys",
+            metrics.leaders_left.clone(),
+        );
         registry.register(
             "body_bytes",
             "Bytes of the bodies of requests and answers in memory",

@@ -141,6 +141,7 @@ async fn unconnected(client: &Client, node: NodeId) -> Vec<String> {
 pub(crate) async fn metrics(gateway: &Inner) -> Response<Body> {
     let Inner { client, budget, metrics, waiting, events, watchers, .. } = gateway;
     metrics.body_bytes.set(budget.used() as i64);
+    metrics.leaders_left.inner().store(client.leaders_left(), Ordering::Relaxed);
     metrics.watches.set(watchers.count() as i64);
     metrics.viewers.set(events.viewers() as i64);
     metrics.waiting.set((WAITING_MAX - waiting.available_permits()) as i64);

@@ -1,7 +1,9 @@
 //! The messages of [`Feature::Counters`](crate::Feature::Counters): touches, and changes of maps
 //! with a lifetime or without an id.
 
-use crate::{ChangeMap, Delivery, Digest, FullGetReply, Get, Lifetime, PutReply, array::message};
+use crate::{
+    ChangeMap, Delivery, Digest, FullGetReply, Get, Lifetime, PutReply, Unread, array::message,
+};
 
 /// The field of a key that is just one counter.
 pub const COUNTER_FIELD: &str = dynkv_state::COUNTER_FIELD;
@@ -26,6 +28,11 @@ message! {
         is_ordered: bool = false,
         /// Whether a change that clears a map continues its life. Nodes before 0.1.7 end the life.
         is_rewrite: bool = false,
+        /// What either kind does with writes that it has not read. Nodes before 0.1.8 ignore it.
+        unread: Option<Unread> = None,
+        /// The time of the cluster before which the client neither repeats this attempt nor gives
+        /// it up. Nodes before 0.1.8 ignore it.
+        late_from_ms: Option<u64> = None,
     }
 }
 
@@ -41,6 +48,8 @@ impl EditMap {
             expected_tag: None,
             is_ordered: false,
             is_rewrite: false,
+            unread: None,
+            late_from_ms: None,
         }
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! Invariant: an operation that fails leaves the data and the expiry as they were.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dynkv_client::proto::{COUNTER_FIELD, ELEMENTS_MAX, FIELD_BYTES_MAX, Lifetime};
+use dynkv_client::proto::{COUNTER_FIELD, ELEMENTS_MAX, FIELD_BYTES_MAX, Lifetime, PutId};
 
 use crate::found::Found;
 use crate::glob::Matcher;
@@ -74,10 +74,14 @@ pub(crate) struct Draft<'a> {
     pub(crate) is_taken: bool,
     /// Whether the key must be unchanged, because a reply depends on the data that was read.
     pub(crate) is_guarded: bool,
+    /// Whether the replaced fields must be unchanged, because a reply shows one of them.
+    pub(crate) takes_fields: bool,
     /// Whether a reply depends on the life that was read, so that no increment may begin another.
     pub(crate) needs_same_life: bool,
     /// Whether a reply tells the data that was read.
     has_shown_found: bool,
+    /// The fields of that data that replies show; `None` for all.
+    shown_fields: Option<BTreeSet<Bytes>>,
     /// Whether the latest edit has added a field, so that the map exists whatever was read.
     is_filled: bool,
     /// Whether `lifetime` is the default of a renamed map.
@@ -105,8 +109,10 @@ impl<'a> Draft<'a> {
             is_conditional: false,
             is_taken: false,
             is_guarded: false,
+            takes_fields: false,
             needs_same_life: false,
             has_shown_found: false,
+            shown_fields: Some(BTreeSet::new()),
             is_filled: false,
             is_default: false,
             has_expire: false,
@@ -128,6 +134,7 @@ impl<'a> Draft<'a> {
             self.has_expire |= is_expire;
             self.needs_same_life |= matches!(operation, Operation::Read(Read::Ttl { .. }));
             self.has_shown_found |= !self.is_replaced && operation.shows_data();
+            self.note_shown(operation);
             let reply = self.apply(operation).unwrap_or_else(|error| error);
             // The write would also remove the changes that the reply has missed.
             self.is_guarded |= self.rules.one_life && self.has_shown_found && self.is_replaced;
@@ -139,6 +146,14 @@ impl<'a> Draft<'a> {
             reply
         };
         operations.iter().map(run).collect()
+    }
+
+    fn note_shown(&mut self, operation: &Operation) {
+        match (&mut self.shown_fields, operation.fields_read()) {
+            _ if self.is_replaced => {}
+            (Some(shown), Some(names)) => shown.extend(names.iter().cloned()),
+            _ => self.shown_fields = None,
+        }
     }
 
     /// Notes that a reply comes from the data that was read, and that no node can correct it.
@@ -215,7 +230,8 @@ impl<'a> Draft<'a> {
             Operation::IncrementField(name, amount) => {
                 self.add(name, *amount, "hash value is not an integer")?
             }
-            Operation::Become { data, life, is_default } => {
+            Operation::Become { replaced, .. } if *replaced != self.found.writes => false.into(),
+            Operation::Become { data, life, is_default, .. } => {
                 self.check_bytes(data.bytes())?;
                 // A plain write would lose against the delete of a `RENAME` of this key.
                 self.is_conditional = true;
@@ -225,12 +241,22 @@ impl<'a> Draft<'a> {
                 OK
             }
             Operation::DeleteCopied { writes, expires_ms } => {
-                let is_copied = (self.found.writes, self.expires_ms) == (*writes, *expires_ms)
-                    && !self.is_replaced
-                    && !self.has_edits();
-                (!exists || is_copied).then(|| self.take()).is_some().into()
+                let is_copied = self.is_still(*writes) && self.expires_ms == *expires_ms;
+                is_copied.then(|| self.take()).is_some().into()
             }
+            Operation::TakeBack(writes) if self.is_still(*writes) && self.has_one_life() => {
+                self.is_guarded = true;
+                // A delete would also end the copy of a concurrent `RENAME` to this key.
+                self.remove(&Vec::from_iter(self.fields()?.keys().cloned()))?;
+                true.into()
+            }
+            Operation::TakeBack(_) => false.into(),
         })
+    }
+
+    /// Whether the key exists, and has only the data of these writes.
+    fn is_still(&self, writes: u128) -> bool {
+        self.data.exists() && self.found.writes == writes && !self.is_replaced && !self.has_edits()
     }
 
     /// The matching fields and their values, in turn.
@@ -378,9 +404,13 @@ impl<'a> Draft<'a> {
     fn edit(&mut self, name: &Bytes, edit: Edit) {
         let adds = matches!(edit, Edit::Add(_));
         self.is_filled = edit != Edit::Remove;
-        if matches!(self.edits.insert(name.clone(), edit), Some(Edit::Add(_))) && !adds {
+        let is_shown = self.shown_fields.as_ref().is_none_or(|shown| shown.contains(name));
+        match self.edits.insert(name.clone(), edit) {
+            _ if adds => {}
             // The write has no increment any more, whose quantity would correct the reply.
-            self.rely_on_found();
+            Some(Edit::Add(_)) => self.rely_on_found(),
+            Some(_) => {}
+            None => self.takes_fields |= is_shown && self.rules.is_ordered(),
         }
     }
 
@@ -400,9 +430,9 @@ impl<'a> Draft<'a> {
         if let Data::Map(fields) = &mut self.data {
             fields.extend(new);
         } else {
-            if self.found.has_own_lifetime {
-                // Beside a concurrent field, the map would not have been empty, and would keep it.
-                self.rely_on_found();
+            if self.found.has_own_lifetime && self.rules.one_life && !self.is_replaced {
+                // Only a rewrite takes that lifetime away. It must not take a concurrent field.
+                (self.is_replaced, self.is_guarded) = (true, true);
             }
             (self.expires_ms, self.lifetime) = self.resolve(Life::OfBucket);
             self.data = Data::Map(new);
@@ -456,6 +486,11 @@ impl<'a> Draft<'a> {
         let wanted_ms = self.expires_ms.saturating_sub(self.found.now_ms);
         let left_ms = touched.expires_ms.saturating_sub(touched.now_ms);
         touched.data.string().filter(|_| left_ms <= wanted_ms + SLACK_MS).cloned()
+    }
+
+    /// The `writes` of the map with one life that the write `id` has made.
+    pub(crate) fn writes_of_copy(&self, id: PutId) -> Option<u128> {
+        self.has_one_life().then(|| id.0.wrapping_mul(self.edits.len() as u128))
     }
 
     /// Counts the concurrent additions, which only the `quantities` of the write show, in a reply.

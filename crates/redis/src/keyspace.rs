@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use crate::command::{Join, Keyed};
 use crate::draft::Draft;
-use crate::operation::{Data, Life, NEVER, Operation};
+use crate::operation::Operation;
 use crate::queues::Queues;
-use crate::reply::{OK, REPLY_BYTES_MAX, Reply, TRY_AGAIN, error, too_long};
+use crate::reply::{REPLY_BYTES_MAX, Reply, TRY_AGAIN, too_long};
 use crate::store::{Key, time_left};
 
 /// The keys of one connection that are read or written at a time.
@@ -47,7 +47,7 @@ pub(crate) struct Keyspace<'a> {
 }
 
 impl Keyspace<'_> {
-    fn key<'a>(&'a self, name: &'a Bytes) -> Key<'a> {
+    pub(crate) fn key<'a>(&'a self, name: &'a Bytes) -> Key<'a> {
         let (client, deadline) = (self.guest.client(), self.allowance.deadline);
         Key { client, bucket: self.bucket, name, deadline, is_contended: false }
     }
@@ -130,35 +130,6 @@ impl Keyspace<'_> {
             drop(self.queues.run(&key, operations, self.guest.peer()).await);
         }
         Ok(replies)
-    }
-
-    /// Writes the new key, and deletes the old one. Copies again if the old key has changed.
-    pub(crate) async fn rename(&self, from: &Bytes, to: &Bytes) -> Result<Reply, Reply> {
-        let mut is_copied = false;
-        let renamed = async {
-            loop {
-                let found = self.key(from).read().await?;
-                if !found.data.exists() && !is_copied {
-                    return Err(error("no such key"));
-                } else if !found.data.exists() || from == to {
-                    return Ok(OK);
-                }
-                let (writes, expires_ms) = (found.writes, found.expires_ms);
-                let life = match expires_ms {
-                    NEVER => Life::Unlimited,
-                    ms => Life::Until(ms as i64),
-                };
-                let is_default = matches!(found.data, Data::Map(_)) && !found.has_own_lifetime;
-                let copy = Operation::Become { data: found.data, life, is_default };
-                self.run_one(Keyed::one(to, copy)).await?;
-                is_copied = true;
-                let delete = Keyed::one(from, Operation::DeleteCopied { writes, expires_ms });
-                if self.run_one(delete).await? == Reply::Integer(1) {
-                    return Ok(OK);
-                }
-            }
-        };
-        renamed.await.map_err(|it| if is_copied { it.after("both keys may exist") } else { it })
     }
 }
 

@@ -11,6 +11,7 @@ mod operation;
 mod overlap;
 mod plan;
 mod queues;
+mod rename;
 mod reply;
 mod request;
 mod scan;

@@ -1,6 +1,7 @@
 //! The part of a command that concerns one key, and a key as Redis sees it.
 
 use std::collections::BTreeMap;
+use std::slice;
 
 use bytes::Bytes;
 use dynkv_client::proto::COUNTER_FIELD;
@@ -90,18 +91,23 @@ pub(crate) enum Operation {
     SetFields(Vec<(Bytes, Bytes)>),
     DeleteFields(Vec<Bytes>),
     IncrementField(Bytes, i64),
-    /// The first half of `RENAME`.
+    /// The first half of `RENAME`. Its reply is 0 if the key has changed since it was read. If the
+    /// copy is a map with one life, the reply has its `writes`.
     Become {
         data: Data,
         life: Life,
         /// Whether it is a map whose life no client has set.
         is_default: bool,
+        /// The `writes` that it replaces.
+        replaced: u128,
     },
-    /// The second half. Its reply is 0 if the key has changed since it was copied.
+    /// The second half. Its reply is 0 if the key has changed or has gone since it was copied.
     DeleteCopied {
         writes: u128,
         expires_ms: u64,
     },
+    /// Removes the fields of the copy with these `writes`. Its reply is 0 if the key has changed.
+    TakeBack(u128),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,6 +151,19 @@ impl Operation {
         use Operation::{GetDelete, GetExpire, Increment, IncrementField, Read, Set};
         matches!(self, Read(_) | GetDelete | GetExpire(_) | Increment(_) | IncrementField(..))
             || matches!(self, Set { returns_old: true, .. })
+    }
+
+    /// The fields that it reads; `None` for all.
+    pub(crate) fn fields_read(&self) -> Option<&[Bytes]> {
+        match self {
+            Operation::Read(Read::Field(name) | Read::HasField(name)) => {
+                Some(slice::from_ref(name))
+            }
+            Operation::Read(Read::Fields(names)) => Some(names),
+            Operation::Read(Read::Exists | Read::Type | Read::Ttl { .. }) => Some(&[]),
+            Operation::Read(_) | Operation::GetExpire(_) => None,
+            _ => Some(&[]),
+        }
     }
 
     /// Whether it has given the key an expiry, if it has got this reply.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dynkv_client::proto::{COUNTER_FIELD, Lifetime};
+use dynkv_client::proto::{COUNTER_FIELD, Lifetime, Unread};
 
 use crate::draft::{Draft, Edit};
 use crate::found::RANK;
@@ -31,6 +31,8 @@ pub(crate) struct Change {
     pub(crate) is_rewrite: bool,
     /// Whether it belongs to the life that was read. Otherwise it may begin the next one.
     pub(crate) has_context: bool,
+    /// What the leader does if a field that it replaces has changed; `None` if it merges.
+    pub(crate) unread: Option<Unread>,
 }
 
 impl Change {
@@ -44,6 +46,7 @@ impl Change {
             is_guarded: false,
             is_ordered: false,
             is_rewrite: false,
+            unread: None,
         }
     }
 
@@ -58,10 +61,14 @@ impl Change {
         let one_life = draft.rules.one_life;
         // With regions, too, such increments must be refused, and not dropped as a late change.
         let needs_same_life = one_life && draft.needs_same_life && self.only_counts();
+        let is_blind = !draft.is_guarded && !draft.takes_fields;
+        let unread = if is_blind { Unread::Replace } else { Unread::Refuse };
+        let is_rewrite = one_life && self.clears;
         Change {
+            unread: (draft.rules.is_ordered() || is_rewrite).then_some(unread),
             is_guarded: draft.is_guarded,
             is_ordered: draft.rules.is_ordered() || needs_same_life,
-            is_rewrite: one_life && self.clears,
+            is_rewrite,
             has_context: self.has_context || needs_same_life,
             ..self
         }
@@ -170,7 +177,7 @@ fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Change {
     // `KEEPTTL` only assigns. A new map would get the expiry that was read, and miss a later one.
     let clears = draft.is_replaced && draft.lifetime.is_some() && may_be_map;
     let (lifetime, rank) = if draft.rules.one_life {
-        lifetime_of_one_life(draft, clears)
+        lifetime_of_one_life(draft)
     } else {
         (lifetime_of_elements(draft, &edits, clears), Rank::Sliding)
     };
@@ -180,15 +187,11 @@ fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Change {
     Change::new(clears, edits, lifetime, rank)
 }
 
-fn lifetime_of_one_life(draft: &Draft<'_>, clears: bool) -> (Lifetime, Rank) {
+fn lifetime_of_one_life(draft: &Draft<'_>) -> (Lifetime, Rank) {
     let had_own = draft.found.has_own_lifetime;
     let lasts_despite_ttl = draft.expires_ms == NEVER && draft.rules.ttl_ms.is_some();
     match (draft.lifetime, draft.first_lifetime) {
         (Some(lifetime), _) if draft.is_default => (lifetime, Rank::Default),
-        // The map was emptied and filled again, so its lifetime has gone.
-        (Some(Lifetime::OfBucket), _) if had_own && !clears => {
-            (draft.rules.ttl_ms.map_or(Lifetime::Unlimited, Lifetime::ForMs), Rank::Sliding)
-        }
         (Some(lifetime), first) if first == Some(lifetime) && !had_own => (lifetime, Rank::Window),
         (Some(lifetime), _) => (lifetime, Rank::Sliding),
         // The map may end before the write, and `EXPIRE NX` must then apply to the new one.
@@ -336,13 +339,33 @@ pub(crate) mod tests {
             (hash, "hdel k a, expire k 5", "change if", "change"),
             (hash, "hincrby k a 1; hset k a 5", "change if", "change"),
             (hash, "hincrby k a 1; hdel k a", "change if", "change"),
-            (hash, "hdel k a, hset k b 2", "change if", "change"),
+            (hash, "hdel k a, hset k b 2", "clear if", "clear if"),
             (hash, "hincrby k a 1; hincrby k a 1; hset k b 2", "change", "change"),
             (hash, "hdel k b", "", ""),
             ("", "del k, hset k a 1", "clear", "clear"),
         ] {
             let both = [ORDERED, REGIONS].map(|rules| writes(before, commands, rules));
             assert_eq!(both, [ordered, with_regions], "{before}; {commands}");
+        }
+    }
+
+    #[test]
+    fn change_replaces_no_unread_write_of_a_field_that_it_shows() {
+        for (commands, expected) in [
+            ("hget k a, hdel k a", Unread::Refuse),
+            ("hmget k b a, hset k a 2", Unread::Refuse),
+            ("hexists k c, hset k c 2", Unread::Refuse),
+            ("hvals k, hdel k a", Unread::Refuse),
+            ("hincrby k a 0, hdel k a", Unread::Refuse),
+            ("hget k b, hdel k a", Unread::Replace),
+            ("ttl k, hincrby k b 1, hset k a 2", Unread::Replace),
+            ("hset k a 2, hgetall k, hdel k a", Unread::Replace),
+            ("del k, hget k a, hset k a 2", Unread::Replace),
+        ] {
+            let [Write::Change(change)] = &planned("hset k a 1 b 1", commands, ORDERED)[..] else {
+                panic!("{commands}")
+            };
+            assert_eq!(change.unread, Some(expected), "{commands}");
         }
     }
 

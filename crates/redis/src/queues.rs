@@ -19,9 +19,9 @@ use tokio::time::{Instant, sleep};
 use crate::draft::{Draft, not_shortened};
 use crate::operation::{Data, NEVER, Operation};
 use crate::plan::plan;
-use crate::reply::{Reply, TRY_AGAIN, UNKNOWN, bulk, error};
+use crate::reply::{OK, Reply, TRY_AGAIN, UNKNOWN, bulk, error};
 use crate::sharing::run_first_jobs;
-use crate::store::{Failure, Key, Written, time_left};
+use crate::store::{Basis, Failure, Key, Written, time_left};
 
 /// The jobs that share a write.
 const BATCH_MAX: usize = 128;
@@ -46,6 +46,8 @@ pub(crate) struct Queues(Arc<Mutex<HashMap<Address, mpsc::UnboundedSender<Job>>>
 struct Job {
     operations: Vec<Operation>,
     deadline: Instant,
+    /// The beginning of its first attempt that another write has refused.
+    starves_since: Option<Instant>,
     peer: Peer,
     replies: oneshot::Sender<Result<Vec<Reply>, Reply>>,
 }
@@ -59,7 +61,10 @@ impl Queues {
         peer: Peer,
     ) -> Result<Vec<Reply>, Reply> {
         let (replies, answered) = oneshot::channel();
-        self.push(key, Job { operations, deadline: key.deadline, peer, replies });
+        self.push(
+            key,
+            Job { operations, deadline: key.deadline, starves_since: None, peer, replies },
+        );
         let text = "the gateway has stopped or crashed during the command: read the key";
         answered.await.unwrap_or_else(|_| Err(Reply::Error(UNKNOWN, text.into())))
     }
@@ -101,9 +106,17 @@ impl Queues {
             }
             let count = if alone > 0 { 1 } else { jobs.len().min(BATCH_MAX) };
             let mut batch: Vec<Job> = jobs.drain(..count).collect();
+            let begun = Instant::now();
             let failure = attempt(&client, &address, &mut batch, is_contended).await.err();
             match failure {
-                Some(Failure::Changed) => conflicts += 1,
+                Some(Failure::Changed) => {
+                    conflicts += 1;
+                    // The other jobs may have shared only the guard of the first one.
+                    if let Some(first) = batch.first_mut() {
+                        first.starves_since.get_or_insert(begun);
+                        batch.rotate_left(1);
+                    }
+                }
                 Some(Failure::Invalid(_)) if conflicts < INVALID_MAX => conflicts += 1,
                 Some(Failure::Invalid(error) | Failure::Other(error)) => match error.code() {
                     Some("ERR" | "OOM") if batch.len() > 1 => alone = batch.len(),
@@ -144,6 +157,7 @@ async fn attempt(
     let key = Key { client, bucket, name, deadline, is_contended };
     let only_adds = batch.iter().all(|job| job.operations[0].only_adds());
     let read = key.read_for_write(only_adds).await.map_err(|error| Failure::Other(error.into()))?;
+    let read_at = Instant::now();
     refuse(batch, |job| match job.peer.has_left() {
         true => Err(error("the client has closed its side: keep it open until the reply")),
         false if Instant::now() < deadline => Ok(()),
@@ -152,7 +166,9 @@ async fn attempt(
     let found = key.found(&read);
     let jobs = Vec::from_iter(batch.iter().map(|job| &job.operations[..]));
     let (draft, replies) = run_first_jobs(&found, key.rules(&found), &jobs);
-    let Written { quantities, touched, .. } = key.write(&read, plan(&draft)).await?;
+    let starves_since = batch[..replies.len()].iter().filter_map(|job| job.starves_since).min();
+    let basis = Basis::new(read, read_at, starves_since);
+    let Written { id, quantities, touched, .. } = key.write(&basis, plan(&draft)).await?;
     let prolonged = touched.and_then(|touched| draft.prolonged_value(&touched));
     let has_kept_life = has_kept_life(&key, &draft).await?;
     for (job, mut replies) in batch.drain(..replies.len()).zip(replies) {
@@ -161,6 +177,8 @@ async fn attempt(
                 *reply = corrected;
             } else if let (Operation::GetExpire(_), Some(value)) = (operation, &prolonged) {
                 *reply = bulk(value.clone());
+            } else if let (Operation::Become { .. }, Some(id)) = (operation, id) {
+                *reply = draft.writes_of_copy(id).map_or(OK, |writes| bulk(writes.to_string()));
             } else if has_kept_life && operation.limits_life(reply) {
                 *reply = not_shortened();
             }

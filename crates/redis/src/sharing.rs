@@ -17,6 +17,9 @@ fn run_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Operation]]) -> Ran<'a
 
 /// Runs the first job, and as many further ones as can share its write.
 pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Operation]]) -> Ran<'a> {
+    // A `RENAME` checks what its copy replaces, and may take back all that its write has made.
+    let is_copy = |job: &&[Operation]| matches!(job, [Operation::Become { .. }]);
+    let jobs = &jobs[..jobs.iter().position(is_copy).map_or(jobs.len(), |at| at.max(1))];
     if matches!(found.data, Data::Value(_)) && !found.has_elements {
         return run_jobs(found, rules, jobs);
     }
@@ -29,11 +32,11 @@ pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Opera
         if is_alone && at > 0 {
             break;
         }
-        let was_guarded = draft.is_guarded;
+        let guards = (draft.is_guarded, draft.takes_fields);
         replies.push(draft.run(job));
         // The increments of other gateways can starve a guarded write, so no job gets a guard that
         // it would not need by itself.
-        let has_new_guard = draft.is_guarded && !was_guarded;
+        let has_new_guard = (draft.is_guarded, draft.takes_fields) != guards;
         if has_new_guard && at > first {
             replies.pop();
             return (run_jobs(found, rules, &jobs[first..at]).0, replies);
@@ -84,6 +87,7 @@ mod tests {
             ("", "expire k 5; getex k ex 5; incr k; set k 0", ORDERED, 3),
             ("", "incr k, hdel k value; incr k", ORDERED, 1),
             (hash, "hset k b 1; hincrby k b 1; hdel k b", ORDERED, 3),
+            (hash, "hset k b 1; hget k a, hdel k a", ORDERED, 1),
             (hash, rewrites, ORDERED, 2),
             (hash, rewrites, REGIONS, 1),
             ("set k 1", "incr k; getdel k; setnx k 1; setnx k 2", ORDERED, 4),

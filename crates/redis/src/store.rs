@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use dynkv_client::proto::{FailureCode, Lifetime, Outcome};
+use dynkv_client::proto::{FailureCode, Lifetime, Outcome, PutId, Unread};
 use dynkv_client::{Client, Context, Error, Fetched, Get, Stored};
 use tokio::time::Instant;
 
@@ -16,6 +16,15 @@ use crate::reply::{Reply, TRY_AGAIN, UNKNOWN};
 
 /// No step of a command begins with less time, because its outcome would likely be unknown.
 const STEP_TIME_MIN: Duration = Duration::from_millis(500);
+
+/// A change may replace unread writes for this long after its read, plus the time for which it has
+/// starved, up to the maximum. In a failover, its repetition waits for the end of this time.
+const IN_TIME_MIN: Duration = Duration::from_millis(50);
+const IN_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// A change drops its id when it has starved for so long. A leader of 0.1.7 lets only such a change
+/// replace unread writes.
+const STARVED_MAX: Duration = Duration::from_millis(500);
 
 /// Returns the time for a further step of a command.
 pub(crate) fn time_left(deadline: Instant) -> Result<Duration, Reply> {
@@ -71,11 +80,29 @@ pub(crate) struct Key<'a> {
     pub(crate) is_contended: bool,
 }
 
+/// The read on which a write rests.
+pub(crate) struct Basis {
+    pub(crate) read: Fetched,
+    /// From this moment on, the write replaces nothing that was not read.
+    late_from: Instant,
+    is_starved: bool,
+}
+
+impl Basis {
+    /// For a write that others have refused since `starves_since`.
+    pub(crate) fn new(read: Fetched, read_at: Instant, starves_since: Option<Instant>) -> Basis {
+        let starved = read_at - starves_since.unwrap_or(read_at);
+        let late_from = read_at + (IN_TIME_MIN + starved).min(IN_TIME_MAX);
+        Basis { read, late_from, is_starved: starved > STARVED_MAX }
+    }
+}
+
 /// What the nodes have answered to a write.
 #[derive(Default)]
 pub(crate) struct Written {
     /// The context for a further write; `None` if nothing was stored.
     context: Option<Context>,
+    pub(crate) id: Option<PutId>,
     /// The quantities of the incremented fields.
     pub(crate) quantities: BTreeMap<String, Option<i64>>,
     /// The key as a touch has left it, if another write has come between the read and the touch.
@@ -110,7 +137,8 @@ impl Key<'_> {
         // Perhaps only the leader has the write that has won.
         let get = if self.is_contended { self.get().at_leader() } else { self.get() };
         let get = if only_adds { get.before_put() } else { get.witnessed().with_whole_r() };
-        get.for_write(None).await
+        // The write names its moments in the time of the cluster.
+        tokio::join!(get.for_write(None).into_future(), self.client.learn_time()).0
     }
 
     /// A reply cannot show that no home replica has answered, so "absent" needs one.
@@ -129,13 +157,13 @@ impl Key<'_> {
     /// Carries out a plan.
     pub(crate) async fn write(
         &self,
-        read: &Fetched,
+        basis: &Basis,
         writes: Vec<Write>,
     ) -> Result<Written, Failure> {
         let mut written = Written::default();
         for write in writes {
-            let context = written.context.as_ref().unwrap_or(&read.context);
-            written = match self.send(read, context, write).await {
+            let context = written.context.as_ref().unwrap_or(&basis.read.context);
+            written = match self.send(basis, context, write).await {
                 Err(error) if written.context.is_some() => {
                     let error = Reply::from(error).after("the old data of the key is deleted");
                     return Err(Failure::Other(error));
@@ -158,12 +186,8 @@ impl Key<'_> {
         read.is_absent() && !read.has_open_life() && !self.has_regions()
     }
 
-    async fn send(
-        &self,
-        read: &Fetched,
-        context: &Context,
-        write: Write,
-    ) -> Result<Written, Error> {
+    async fn send(&self, basis: &Basis, context: &Context, write: Write) -> Result<Written, Error> {
+        let read = &basis.read;
         let (Key { client, bucket, .. }, name, left) = (self, self.name.clone(), self.left());
         let stored = match write {
             Write::Touch(lifetime) => return self.touch(read, lifetime).await,
@@ -186,10 +210,10 @@ impl Key<'_> {
                 };
                 put.lifetime(lifetime).timeout(left).await
             }
-            Write::Change(change) => self.change(read, context, change).await,
+            Write::Change(change) => self.change(basis, context, change).await,
         };
-        let Stored { context, quantities, .. } = stored?;
-        Ok(Written { context: Some(context), quantities, touched: None })
+        let Stored { context, put_id, quantities, .. } = stored?;
+        Ok(Written { context: Some(context), id: Some(put_id), quantities, touched: None })
     }
 
     async fn touch(&self, read: &Fetched, lifetime: Lifetime) -> Result<Written, Error> {
@@ -204,7 +228,7 @@ impl Key<'_> {
 
     async fn change(
         &self,
-        read: &Fetched,
+        Basis { read, late_from, is_starved }: &Basis,
         context: &Context,
         plan: Change,
     ) -> Result<Stored, Error> {
@@ -230,10 +254,11 @@ impl Key<'_> {
         if plan.is_ordered {
             change = change.in_order();
         }
-        let can_be_refused = plan.is_rewrite || plan.is_ordered && plan.has_context;
-        if self.is_contended && !plan.is_guarded && can_be_refused {
-            // The leader then replaces what the read has missed, instead of refusing the change.
-            change = change.without_id();
+        if let Some(unread) = plan.unread {
+            change = change.on_unread(unread, *late_from);
+            if *is_starved && unread == Unread::Replace {
+                change = change.without_id();
+            }
         }
         change = match plan.rank {
             Rank::Sliding => change,

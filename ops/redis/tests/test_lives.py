@@ -219,6 +219,14 @@ class Limiters(unittest.TestCase):
         self.assertGreater(left_s(self.nodes, "later/new"), 3000)
         self.assertEqual((redis("TTL lasting"), left_s(self.nodes, "later/lasting")), (-1, None))
 
+    def test_refilled_hash_takes_a_new_window(self):
+        redis = self.connect("daily")
+        self.assertEqual(in_multi(redis, "HSET r a 1", "EXPIRE r 900"), [1, 1])
+        self.assertEqual(in_multi(redis, "HDEL r a", "HSET r b 1"), [1, 1])
+        self.assertGreater(left_s(self.nodes, "daily/r"), 80_000)
+        self.assertEqual([redis("EXPIRE r 600 NX"), redis("HKEYS r")], [1, [b"b"]])
+        self.assertAlmostEqual(redis("TTL r"), 550, delta=50)
+
     def test_renamed_counter_still_takes_its_window(self):
         redis = self.connect("daily")
         self.assertEqual([redis("INCR d"), redis("RENAME d e"), redis("INCR e")], [1, "OK", 2])

@@ -1,5 +1,6 @@
 """The races of crates/redis/README.md, and sessions while a fault lasts."""
 
+import itertools
 import json
 import threading
 import time
@@ -101,6 +102,22 @@ class Gateways(TwoGateways):
                 self.assertGreater(self.one("EXISTS k l"), 0, replies)
                 self.assertTrue(replies != ["OK", 1] or ttl > 0)
 
+    def test_one_of_two_renames_a_hash(self):
+        for _ in range(ROUNDS):
+            self.assertEqual([self.one("DEL l m") < 2, self.one("HSET source f v")], [True, 1])
+            replies = race((self.one, "RENAME source l"), (self.other, "RENAME source m"))
+            self.assertCountEqual(replies, ["OK", "ERR no such key"])
+            values = [self.one(f"HGET {key} f") for key in ("source", "l", "m")]
+            self.assertEqual(values, [None, *(b"v" if it == "OK" else None for it in replies)])
+
+    def test_renames_to_one_key_leave_it(self):
+        for other in self.other, self.nodes.connect("n1"):
+            for _ in range(ROUNDS):
+                self.assertEqual([self.one("DEL l") < 2, self.one("HSET source f v")], [True, 1])
+                replies = race((self.one, "RENAME source l"), (other, "RENAME source l"))
+                self.assertEqual(self.one("HGET l f"), b"v", replies)
+                self.assertCountEqual(replies, ["OK", "ERR no such key"])
+
     def test_one_of_two_wins(self):
         for before, command in (["SET k v"], "DEL k"), ([], "SETNX k v"):
             for *replies, _ in self.outcomes(before, command, command, "PING"):
@@ -153,6 +170,7 @@ class Gateways(TwoGateways):
         wires = [self.nodes.connect(f"n{1 + number % 3}") for number in range(32)]
         for commands in (
             ["HSET busy a 1"],
+            ["INCR counted", "SET counted 0"],
             ["HSET busy a 1", "HINCRBY busy a 1", "HDEL busy a"],
             ["MULTI", "DEL busy", "HSET busy a 1", "EXPIRE busy 900", "EXEC"],
         ):
@@ -206,6 +224,20 @@ class Faults(TwoGateways):
         self.nodes.resume("n3")
         for _ in range(ROUNDS):
             self.assertEqual(surely(after, "EXPIRE login 900"), 0)
+
+    def test_racing_saves_outlast_a_paused_leader(self):
+        def save(wire, key):
+            return [wire(f"HSET {key} f {turn}") for turn in range(8)]
+
+        keys = list(itertools.islice(self.nodes.keys_led_by("n3", "saved"), 6))
+        with ThreadPoolExecutor(2 * len(keys)) as pool:
+            wires = [(wire, key) for key in keys for wire in self.pair()]
+            savers = [pool.submit(save, *it) for it in wires]
+            until(lambda: self.one("EXISTS", *keys))
+            self.nodes.pause("n3")
+            self.addCleanup(self.nodes.resume, "n3")
+            replies = [reply for saver in savers for reply in saver.result()]
+        self.assertNotRegex(str(replies), "UNKNOWN")
 
     def test_delete_needs_the_read_quorum_of_its_bucket(self):
         self.nodes.run("bucket set wide delete_wins=true r=3 w=1")

@@ -231,6 +231,7 @@ fn routing(node: NodeId) -> Routing {
         // Gets and puts have another stream, and do not wait behind the answers.
         class: Class::Background,
         deadline: Instant::now() + OFFER_TIME,
+        repeat_after: None,
         trace: None,
     }
 }

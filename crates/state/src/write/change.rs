@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, collections::BTreeSet};
 
-use dynkv_vclock::{CausalContext, Siblings};
+use dynkv_vclock::{CausalContext, Dot, Siblings};
 
 use crate::{
     Actor, Applied, Change, ChangeId, Conflict, Delivery, Effect, Element, Facts, Field, Joining,
@@ -29,6 +29,18 @@ fn is_known(state: &State, change: &Change) -> bool {
     change.delivery != Delivery::Once && knows(state, change.id, change.elements.len())
 }
 
+/// Whether the id has named a change with fewer elements. The dot that notes its attempt would
+/// hide the next element.
+fn has_grown(state: &State, change: &Change) -> bool {
+    let actor = change.id.first_dot().actor;
+    let last = Dot::new(actor, state.context().counter(&actor));
+    // An element shows that the state has had a whole attempt, and not only some of its dots.
+    (2..=change.elements.len() as u64).contains(&last.counter)
+        && state.map_life().is_open()
+        && state.siblings().get(&last).is_none()
+        && state.siblings().iter().any(|(dot, _)| dot.actor == actor)
+}
+
 /// Refuses an unknown id that may have been forgotten. Its removed elements would return.
 fn check_floor(id: ChangeId, &Facts { floor_ms, .. }: &Facts) -> Result<(), MapError> {
     if id.time_ms() < floor_ms { Err(MapError::BelowFloor { floor_ms }) } else { Ok(()) }
@@ -43,7 +55,10 @@ pub(super) fn check(state: &State, change: &Change, facts: &Facts) -> Result<(),
     // Counting goes on at a full quota. The limits of a map bound the increments of a field.
     let only_counts =
         |it: &Element| it.value.is_none() && visible().any(|field| field == Some(&it.field));
-    if is_new && change.delivery == Delivery::WithIdUnlessBusy && map_limits::is_busy(state) {
+    if has_grown(state, change) {
+        Err(Refusal::IdReused)
+    } else if is_new && change.delivery == Delivery::WithIdUnlessBusy && map_limits::is_busy(state)
+    {
         Err(MapError::Busy.into())
     } else if facts.now.is_none() && state.has_expiry() && !change.elements.is_empty() {
         Err(MapError::NoTime.into())
@@ -67,14 +82,14 @@ fn check_context(state: &State, change: &Change, facts: &Facts) -> Result<(), Re
         return Ok(());
     }
     map_life::check(state, change, facts)?;
-    order::check_fields(state, change, facts.now_ms())?;
+    order::check_fields(state, change, facts)?;
     let fields = change.replaced.as_ref().map(|it| &it.fields[..]);
-    check_reset(state, &covered(state, change), fields, facts)
+    check_reset(state, &covered(state, change, facts), fields, facts)
 }
 
 /// The dots that a change removes.
-fn covered<'a>(state: &State, change: &'a Change) -> Cow<'a, CausalContext<Actor>> {
-    let seen = order::replaceable(state, change);
+fn covered<'a>(state: &State, change: &'a Change, facts: &Facts) -> Cow<'a, CausalContext<Actor>> {
+    let seen = order::replaceable(state, change, facts);
     match &change.replaced {
         Some(replaced) => Cow::Owned(replaced.within(&seen, state)),
         None => seen,
@@ -104,10 +119,14 @@ pub(super) fn apply(
     let now_ms = facts.now_ms();
     let wanted =
         (!is_known && late.is_none()).then(|| map_life::enter(&mut state, change, facts)).flatten();
+    if wanted.is_some_and(|wanted| wanted.is_renewed) {
+        order::check_setting(&state, change, facts)?;
+    }
     if !facts.may_be_touched() {
         state.drop_expired(now_ms);
     }
-    let mut covered = lives::after_change(&state, covered(&state, change).into_owned(), facts);
+    let covered = covered(&state, change, facts).into_owned();
+    let mut covered = lives::after_change(&state, covered, facts);
     state.map_life().replace_in(&mut covered);
     let expires_ms = if state.map_life().is_open() {
         // New elements share the expiry of the others, however near it is.

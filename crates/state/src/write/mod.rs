@@ -25,7 +25,7 @@ pub use self::{
     facts::{Facts, Merged, Now, Writer},
     map_expiry::MapExpiry,
     map_limits::MapError,
-    operation::{Change, Delivery, Operation, Put},
+    operation::{Change, Delivery, Operation, Put, Unread},
     read_first::ReadFirst,
     refusal::Refusal,
 };

@@ -93,6 +93,24 @@ pub enum Delivery {
     Once,
 }
 
+/// What an [ordered](Change::is_ordered) change or a [rewrite](Change::is_rewrite) does if the
+/// fields that it replaces have changed since its writer's read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Unread {
+    /// It is refused, also if an element was only removed. For a writer that uses what it has read.
+    #[serde(rename = "f")]
+    Refuse,
+    /// It replaces the unread elements of changes without an id, unless it may be
+    /// [late](Change::late_from_ms). Any other unread element refuses it.
+    #[serde(rename = "r")]
+    Replace,
+    /// It leaves the unread elements alone. For a repetition, whose refusal would leave the outcome
+    /// of the change unknown.
+    #[serde(rename = "k")]
+    Keep,
+}
+
 /// Removes elements that the writer has seen from a map, and adds new ones.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -118,12 +136,18 @@ pub struct Change {
     /// [`Put::if_tag`], two replicas can each let a change pass.
     pub expected_tag: Option<Digest>,
     /// Whether the change must follow all writes that this replica has. It is refused if the map
-    /// that the writer has read has ended, or if a replaced field has an element that it has not
-    /// read. If both writes have [`Delivery::Once`], it replaces that element instead.
+    /// that the writer has read has ended. [`unread`](Change::unread) decides the other cases.
     pub is_ordered: bool,
     /// Whether a change that clears a map with one life continues that life, so that a delete of it
     /// still wins. It treats unread elements as an [ordered](Change::is_ordered) change does.
     pub is_rewrite: bool,
+    /// What happens if a replaced field has an element that the writer has not read. With `None`,
+    /// the change is refused, unless both writes have [`Delivery::Once`]. It then replaces that
+    /// element, however late it is.
+    pub unread: Option<Unread>,
+    /// The time before which the writer neither repeats this attempt nor gives it up. The attempt
+    /// is refused if it would replace an element or a lifetime that may have been sent later.
+    pub late_from_ms: Option<u64>,
 }
 
 impl Change {
@@ -141,6 +165,8 @@ impl Change {
             expected_tag: None,
             is_ordered: false,
             is_rewrite: false,
+            unread: None,
+            late_from_ms: None,
         }
     }
 

@@ -43,6 +43,8 @@ pub(crate) fn change(
     change.expected_tag = request.expected_tag;
     change.is_ordered = request.is_ordered;
     change.is_rewrite = request.is_rewrite;
+    change.unread = request.unread;
+    change.late_from_ms = request.late_from_ms;
     change.counts = matches!(reply, Reply::Quantities);
     // Clients of 0.1.2 get no quantities, and name no fields.
     change.is_partial = !change.counts;

@@ -1,5 +1,6 @@
 //! Checks maps with one life against [`reference`], and the cases that shaped their rules.
 
+mod busy;
 mod order;
 mod reference;
 mod switch;
