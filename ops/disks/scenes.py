@@ -194,7 +194,7 @@ def compact(machines: Machines, is_short: bool) -> str:
 
 
 def parts(machines: Machines, is_short: bool) -> str:
-    """The power fails at a sync of a key space, after a merge in parts has begun its first draft."""
+    """The power fails at a sync of a key space, after a merge in parts has begun a draft."""
     machines.found(1)
     syncs = range(1, PART_SYNCS, 7 if is_short else 1)
     for sync, mode in itertools.product(syncs, MODES):

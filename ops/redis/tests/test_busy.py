@@ -59,9 +59,7 @@ FIELD = Kind(
     ),
     "HSET k f n; HSET k f n, EXPIRE k 9000; HDEL k f",
 )
-DELETED_COUNTER = Kind(
-    "INCRBY k 0", "INCRBY k n", "GET k", f"GETDEL k; {each_pair(GETS, DELETES)}"
-)
+DELETED_COUNTER = Kind("INCRBY k 0", "INCRBY k n", "GET k", f"GETDEL k; {each_pair(GETS, DELETES)}")
 COUNTER = Kind("INCRBY k 0", "INCRBY k n", "GET k", SWAPS, "SET k n; SET k n EX 9000")
 STRING = Kind("SET k 0", "INCRBY k n", "GET k", SWAPS)
 

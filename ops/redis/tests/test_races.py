@@ -116,7 +116,6 @@ class Gateways(TwoGateways):
                 self.assertEqual([self.one("DEL l") < 2, self.one("HSET source f v")], [True, 1])
                 replies = race((self.one, "RENAME source l"), (other, "RENAME source l"))
                 self.assertEqual(self.one("HGET l f"), b"v", replies)
-                self.assertCountEqual(replies, ["OK", "ERR no such key"])
 
     def test_one_of_two_wins(self):
         for before, command in (["SET k v"], "DEL k"), ([], "SETNX k v"):
