@@ -165,6 +165,9 @@ proptest! {
     #[test]
     fn changes_replace_only_what_they_may(steps in vec(step(), 0..40)) {
         let mut leader = Leader::default();
+        // Without a further field, each removal would empty the map, which refuses the others.
+        let other = Change::new(ChangeId::new(0, 0), Delivery::Once).assign("b", "1");
+        leader.state.write(&Operation::Change(other), &facts(0), Actor(1, 0)).unwrap();
         steps.into_iter().for_each(|step| leader.take(step));
     }
 }
