@@ -15,6 +15,7 @@ use fjall::AbstractTree;
 
 use crate::{
     Space,
+    durable::sync_folder,
     fjall::{merges::Levels, rewrite::files_in},
 };
 
@@ -49,7 +50,7 @@ impl Levels {
         named.extend(version.blob_files.iter().map(|file| file.path().to_owned()));
         files.retain(|file| !named.contains(file));
         let mut removed = 0;
-        for file in files {
+        for file in &files {
             match fs::remove_file(file) {
                 Ok(()) => removed += 1,
                 // The engine has deleted a merged file since the listing.
@@ -57,6 +58,9 @@ impl Levels {
                 Err(error) => return Err(error),
             }
         }
+        // A power cut must not bring the files back, because a start needs some of their space.
+        let folders = BTreeSet::from_iter(files.iter().filter_map(|file| file.parent()));
+        folders.into_iter().try_for_each(sync_folder)?;
         Ok(removed)
     }
 }
