@@ -230,7 +230,6 @@ impl<'a> Draft<'a> {
             Operation::IncrementField(name, amount) => {
                 self.add(name, *amount, "hash value is not an integer")?
             }
-            Operation::Become { replaced, .. } if *replaced != self.found.writes => false.into(),
             Operation::Become { data, life, is_default, .. } => {
                 self.check_bytes(data.bytes())?;
                 // A plain write would lose against the delete of a `RENAME` of this key.
@@ -432,7 +431,9 @@ impl<'a> Draft<'a> {
         } else {
             if self.found.has_own_lifetime && self.rules.one_life && !self.is_replaced {
                 // Only a rewrite takes that lifetime away. It must not take a concurrent field.
-                (self.is_replaced, self.is_guarded) = (true, true);
+                self.rely_on_found();
+                self.is_replaced = true;
+                self.takes_fields = true;
             }
             (self.expires_ms, self.lifetime) = self.resolve(Life::OfBucket);
             self.data = Data::Map(new);

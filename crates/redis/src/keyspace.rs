@@ -118,7 +118,7 @@ impl Keyspace<'_> {
         time_left(self.allowance.deadline)?;
         let (key, weight) = (self.key(name), |all: &[Reply]| all.iter().map(Reply::weight).sum());
         if operations.iter().any(Operation::writes) {
-            let replies = self.queues.run(&key, operations, self.guest.peer()).await?;
+            let replies = self.queues.run(&key, operations, self.guest.peer()).await?.replies;
             self.hold(weight(&replies)).map_err(|error| error.after("the command has run"))?;
             return Ok(replies);
         }

@@ -91,15 +91,13 @@ pub(crate) enum Operation {
     SetFields(Vec<(Bytes, Bytes)>),
     DeleteFields(Vec<Bytes>),
     IncrementField(Bytes, i64),
-    /// The first half of `RENAME`. Its reply is 0 if the key has changed since it was read. If the
-    /// copy is a map with one life, the reply has its `writes`.
+    /// The first half of `RENAME`. It shares its write with no other operation.
     Become {
         data: Data,
         life: Life,
         /// Whether it is a map whose life no client has set.
         is_default: bool,
-        /// The `writes` that it replaces.
-        replaced: u128,
+        origin: Box<Origin>,
     },
     /// The second half. Its reply is 0 if the key has changed or has gone since it was copied.
     DeleteCopied {
@@ -108,6 +106,27 @@ pub(crate) enum Operation {
     },
     /// Removes the fields of the copy with these `writes`. Its reply is 0 if the key has changed.
     TakeBack(u128),
+}
+
+/// The key that a `RENAME` copies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub(crate) name: Bytes,
+    /// Its `writes` when it was read.
+    pub(crate) writes: u128,
+    /// The copy that the command has made before.
+    pub(crate) copied: Copied,
+}
+
+/// The effect of a `RENAME` on its new key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Copied {
+    #[default]
+    Nothing,
+    /// It has created a map with one life, which has these [writes](crate::found::Found::writes).
+    Created(u128),
+    /// It has replaced other data, or only a delete could remove the copy.
+    ForGood,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

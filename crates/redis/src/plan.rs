@@ -31,7 +31,7 @@ pub(crate) struct Change {
     pub(crate) is_rewrite: bool,
     /// Whether it belongs to the life that was read. Otherwise it may begin the next one.
     pub(crate) has_context: bool,
-    /// What the leader does if a field that it replaces has changed; `None` if it merges.
+    /// The leader's rule for unread writes of the replaced fields; `None` if it merges them.
     pub(crate) unread: Option<Unread>,
 }
 
@@ -339,7 +339,7 @@ pub(crate) mod tests {
             (hash, "hdel k a, expire k 5", "change if", "change"),
             (hash, "hincrby k a 1; hset k a 5", "change if", "change"),
             (hash, "hincrby k a 1; hdel k a", "change if", "change"),
-            (hash, "hdel k a, hset k b 2", "clear if", "clear if"),
+            (hash, "hdel k a, hset k b 2", "clear if", "clear"),
             (hash, "hincrby k a 1; hincrby k a 1; hset k b 2", "change", "change"),
             (hash, "hdel k b", "", ""),
             ("", "del k, hset k a 1", "clear", "clear"),

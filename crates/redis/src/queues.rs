@@ -17,9 +17,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use crate::draft::{Draft, not_shortened};
-use crate::operation::{Data, NEVER, Operation};
+use crate::found::Found;
+use crate::operation::{Copied, Data, NEVER, Operation};
 use crate::plan::plan;
-use crate::reply::{OK, Reply, TRY_AGAIN, UNKNOWN, bulk, error};
+use crate::reply::{Reply, TRY_AGAIN, UNKNOWN, bulk, error};
 use crate::sharing::run_first_jobs;
 use crate::store::{Basis, Failure, Key, Written, time_left};
 
@@ -49,7 +50,24 @@ struct Job {
     /// The beginning of its first attempt that another write has refused.
     starves_since: Option<Instant>,
     peer: Peer,
-    replies: oneshot::Sender<Result<Vec<Reply>, Reply>>,
+    replies: oneshot::Sender<Result<Done, Reply>>,
+}
+
+impl Job {
+    /// The name and the `writes` of the old key, if this job copies it over other data.
+    fn copies_over(&self, found: &Found) -> Option<(&Bytes, u128)> {
+        let [Operation::Become { origin, .. }] = &self.operations[..] else { return None };
+        let is_other = found.data.exists() && origin.copied != Copied::Created(found.writes);
+        is_other.then_some((&origin.name, origin.writes))
+    }
+}
+
+/// The outcome of a job.
+#[derive(Default)]
+pub(crate) struct Done {
+    /// One for each operation. A copy whose old key has changed is not run, and has none.
+    pub(crate) replies: Vec<Reply>,
+    pub(crate) copied: Copied,
 }
 
 impl Queues {
@@ -59,7 +77,7 @@ impl Queues {
         key: &Key<'_>,
         operations: Vec<Operation>,
         peer: Peer,
-    ) -> Result<Vec<Reply>, Reply> {
+    ) -> Result<Done, Reply> {
         let (replies, answered) = oneshot::channel();
         self.push(
             key,
@@ -164,6 +182,14 @@ async fn attempt(
         false => Err(Reply::Error(TRY_AGAIN, "the gateway was paused: repeat it".into())),
     });
     let found = key.found(&read);
+    if let Some((name, writes)) = batch.first().and_then(|job| job.copies_over(&found)) {
+        // That data may be a newer copy, which another `RENAME` of the same key has made.
+        let old = Box::pin(Key { name, ..key }.read()).await;
+        if !old.as_ref().is_ok_and(|old| old.writes == writes) {
+            drop(batch.remove(0).replies.send(old.map(|_| Done::default()).map_err(Reply::from)));
+            return Ok(());
+        }
+    }
     let jobs = Vec::from_iter(batch.iter().map(|job| &job.operations[..]));
     let (draft, replies) = run_first_jobs(&found, key.rules(&found), &jobs);
     let starves_since = batch[..replies.len()].iter().filter_map(|job| job.starves_since).min();
@@ -172,18 +198,21 @@ async fn attempt(
     let prolonged = touched.and_then(|touched| draft.prolonged_value(&touched));
     let has_kept_life = has_kept_life(&key, &draft).await?;
     for (job, mut replies) in batch.drain(..replies.len()).zip(replies) {
+        let mut copied = Copied::Nothing;
         for (operation, reply) in job.operations.iter().zip(&mut replies) {
             if let Some(corrected) = draft.correct(operation, reply, &quantities) {
                 *reply = corrected;
             } else if let (Operation::GetExpire(_), Some(value)) = (operation, &prolonged) {
                 *reply = bulk(value.clone());
-            } else if let (Operation::Become { .. }, Some(id)) = (operation, id) {
-                *reply = draft.writes_of_copy(id).map_or(OK, |writes| bulk(writes.to_string()));
+            } else if let Operation::Become { .. } = operation {
+                let id = id.filter(|_| job.copies_over(&found).is_none());
+                let writes = id.and_then(|id| draft.writes_of_copy(id));
+                copied = writes.map_or(Copied::ForGood, Copied::Created);
             } else if has_kept_life && operation.limits_life(reply) {
                 *reply = not_shortened();
             }
         }
-        drop(job.replies.send(Ok(replies)));
+        drop(job.replies.send(Ok(Done { replies, copied })));
     }
     Ok(())
 }

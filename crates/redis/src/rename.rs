@@ -8,23 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::command::Keyed;
+use crate::found::Found;
 use crate::keyspace::{Allowance, Keyspace, OWN_BYTES};
-use crate::operation::{Data, Life, NEVER, Operation};
+use crate::operation::{Copied, Data, Life, NEVER, Operation, Origin};
 use crate::reply::{OK, Reply, error};
 use crate::store::time_left;
 
 /// The last part of the command's time is kept for taking the copy back.
 const TAKE_BACK_TIME: Duration = Duration::from_millis(700);
-
-/// What the command has done to the new key.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Copied {
-    Nothing,
-    /// It has created a map with one life, which has these [writes](crate::found::Found::writes).
-    Created(u128),
-    /// It has replaced other data, or only a delete could remove the copy.
-    ForGood,
-}
 
 impl Keyspace<'_> {
     pub(crate) async fn rename(&self, from: &Bytes, to: &Bytes) -> Result<Reply, Reply> {
@@ -66,34 +57,29 @@ impl Keyspace<'_> {
     ) -> Result<bool, Reply> {
         loop {
             time_left(self.allowance.deadline)?;
-            // In this order, the copy replaces no newer one of another `RENAME` of the same key.
-            let target = self.key(to).read().await?;
             let found = self.key(from).read().await?;
             if !found.data.exists() || from == to {
                 return Ok(found.data.exists());
             }
-            let (writes, expires_ms) = (found.writes, found.expires_ms);
+            let Found { writes, expires_ms, .. } = found;
             let life = match expires_ms {
                 NEVER => Life::Unlimited,
                 ms => Life::Until(ms as i64),
             };
             let is_default = matches!(found.data, Data::Map(_)) && !found.has_own_lifetime;
-            let replaced = target.writes;
-            let is_own = !target.data.exists() || *copied == Copied::Created(replaced);
-            let copy = Operation::Become { data: found.data, life, is_default, replaced };
-            *copied = match self.run_one(Keyed::one(to, copy)).await? {
-                Reply::Integer(0) => continue,
-                reply => created(reply).filter(|_| is_own).unwrap_or(Copied::ForGood),
-            };
+            let origin = Box::new(Origin { name: from.clone(), writes, copied: *copied });
+            let copy = Operation::Become { data: found.data, life, is_default, origin };
+            let mut done = self.queues.run(&self.key(to), vec![copy], self.guest.peer()).await?;
+            if let Some(error) = done.replies.pop_if(|reply| reply.code().is_some()) {
+                return Err(error);
+            } else if done.copied == Copied::Nothing {
+                continue;
+            }
+            *copied = done.copied;
             let delete = Keyed::one(from, Operation::DeleteCopied { writes, expires_ms });
             if self.run_one(delete).await? == Reply::Integer(1) {
                 return Ok(true);
             }
         }
     }
-}
-
-fn created(reply: Reply) -> Option<Copied> {
-    let Reply::Bulk(digits) = reply else { return None };
-    str::from_utf8(&digits).ok()?.parse().ok().map(Copied::Created)
 }

@@ -117,6 +117,22 @@ class Gateways(TwoGateways):
                 replies = race((self.one, "RENAME source l"), (other, "RENAME source l"))
                 self.assertEqual(self.one("HGET l f"), b"v", replies)
 
+    def test_writers_of_its_gateway_starve_no_rename(self):
+        def count(wire):
+            deadline = time.monotonic() + PATIENCE_S
+            while not is_done.is_set() and time.monotonic() < deadline:
+                wire("HINCRBY target n 1")
+
+        is_done = threading.Event()
+        renamer, *wires = (self.nodes.connect("n1") for _ in range(9))
+        with ThreadPoolExecutor(len(wires)) as pool:
+            counters = [pool.submit(count, wire) for wire in wires]
+            commands = ["HSET source f v", "RENAME source target", "HGET target f"] * 10
+            replies = [renamer(command) for command in commands]
+            is_done.set()
+        self.assertEqual([counter.result() for counter in counters], [None] * len(wires))
+        self.assertEqual(replies, [1, "OK", b"v"] * 10)
+
     def test_one_of_two_wins(self):
         for before, command in (["SET k v"], "DEL k"), ([], "SETNX k v"):
             for *replies, _ in self.outcomes(before, command, command, "PING"):
