@@ -28,7 +28,7 @@ message! {
         is_ordered: bool = false,
         /// Whether a change that clears a map continues its life. Nodes before 0.1.7 end the life.
         is_rewrite: bool = false,
-        /// What either kind does with writes that it has not read. Nodes before 0.1.8 ignore it.
+        /// The rule of either kind for writes that it has not read. Nodes before 0.1.8 ignore it.
         unread: Option<Unread> = None,
         /// The time of the cluster before which the client neither repeats this attempt nor gives
         /// it up. Nodes before 0.1.8 ignore it.

@@ -93,7 +93,7 @@ pub enum Delivery {
     Once,
 }
 
-/// What an [ordered](Change::is_ordered) change or a [rewrite](Change::is_rewrite) does if the
+/// The rule of an [ordered](Change::is_ordered) change or a [rewrite](Change::is_rewrite) if the
 /// fields that it replaces have changed since its writer's read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -141,7 +141,7 @@ pub struct Change {
     /// Whether a change that clears a map with one life continues that life, so that a delete of it
     /// still wins. It treats unread elements as an [ordered](Change::is_ordered) change does.
     pub is_rewrite: bool,
-    /// What happens if a replaced field has an element that the writer has not read. With `None`,
+    /// The rule if a replaced field has an element that the writer has not read. With `None`,
     /// the change is refused, unless both writes have [`Delivery::Once`]. It then replaces that
     /// element, however late it is.
     pub unread: Option<Unread>,

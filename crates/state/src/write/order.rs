@@ -23,7 +23,7 @@ pub(super) fn replaceable<'a>(
     facts: &Facts,
 ) -> Cow<'a, CausalContext<Actor>> {
     let mut seen = Cow::Borrowed(&change.seen);
-    if replaces_unread(state, change, facts) {
+    if replaces_unread(state, change, facts) && !seen.includes(state.context()) {
         let has_no_id = |actor: &Actor| ChangeId::of(actor).is_none();
         let vector = state.context().vector().filter(|(actor, _)| has_no_id(actor));
         let vector = vector.map(|(actor, counter)| (*actor, counter));

@@ -41,7 +41,7 @@ pub(super) struct Health {
     slack_ms: AtomicU64,
     backlog_percent: AtomicU8,
     free_bytes: AtomicU64,
-    /// What running merges have written. They free about as much when they end.
+    /// The bytes that running merges have written. They free about as much when they end.
     borrowed_bytes: AtomicU64,
     reserve: Mutex<Reserve>,
     /// When the running sweep began, and how long it is expected to take.

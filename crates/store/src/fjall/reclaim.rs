@@ -403,7 +403,8 @@ impl Store {
     /// for all of them.
     pub(super) fn rewrite_blobs(&self, percent: u64, budget: Budget) -> fjall::Result<bool> {
         let levels = &self.levels;
-        let (mut stale, mut has_room) = (self.stale_files(percent), true);
+        let mut stale = self.stale_files(percent);
+        let mut has_room = true;
         while levels.drop_dead_blob_files() {
             let version = levels.engine.records.tree.current_version();
             stale.retain(move |file| version.blob_files.contains_key(file.number));

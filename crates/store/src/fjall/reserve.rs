@@ -48,7 +48,7 @@ pub(super) enum Budget {
     Reserve,
 }
 
-/// What the reserve depends on, besides the size of the disk.
+/// The sizes on which the reserve depends, besides that of the disk.
 #[derive(Default)]
 pub(super) struct Needs {
     /// The size of all memtables.

@@ -38,7 +38,7 @@ pub(crate) fn why_waiting(view: &View, members: &Members) -> String {
 /// The answer of a node in place of a loss that its configurations may only suggest.
 pub(crate) const UNSURE: &str = "it does not know yet which disks hold the partitions now: it learns that within seconds from any other member, so ask again";
 
-/// What this node tells operators about lost disks.
+/// The lost disks that this node reports to operators.
 pub(crate) struct Report {
     /// The number of partitions that wait.
     pub(crate) waiting: u32,
