@@ -13,8 +13,8 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
+use crate::calls::pool::Pool;
 use crate::inner::{Inner, Location};
-use crate::pool::Pool;
 use crate::watch::Watch;
 use crate::{
     Apply, ClusterFile, ClusterView, ConnectError, CreateCluster, CreateSnapshot, Delete, Diff,
@@ -207,7 +207,7 @@ impl Client {
     /// Prolongs a value or a map, so that it lives at least `ttl` from now, and reads it. See
     /// [`Get::touch`], which also takes the bucket's ttl.
     pub fn touch(&self, bucket: impl Into<String>, key: impl Into<Bytes>, ttl: Duration) -> Get {
-        self.get(bucket, key).touch(crate::map_change::lifetime_of(ttl))
+        self.get(bucket, key).touch(crate::data::map_change::lifetime_of(ttl))
     }
 
     /// Adds to a counter: a map with the one field [`COUNTER_FIELD`](dynkv_proto::COUNTER_FIELD).

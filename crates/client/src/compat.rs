@@ -9,8 +9,8 @@ use bytes::Bytes;
 use dynkv_proto::{Create, FailureCode, Feature, FirstMember, NodeInfo};
 use dynkv_ring::{Change, Entry, Founding, Member, NodeId};
 
-use crate::admin::Recipient;
 use crate::inner::Inner;
+use crate::operators::admin::Recipient;
 use crate::{Client, CreateCluster, Error, InspectKey, Propose};
 
 #[doc(hidden)]

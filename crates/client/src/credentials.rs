@@ -7,10 +7,10 @@ use dynkv_net::{Credential, Identity, IdentityError, RevocationList};
 use dynkv_proto::{Expiring, ExpiringCredential};
 use dynkv_ring::NodeId;
 
-use crate::admin::Recipient;
-use crate::attempts::RetryPolicy::Read;
+use crate::calls::attempts::RetryPolicy::Read;
 use crate::inner::deadline;
-use crate::maintenance::ask_node;
+use crate::operators::admin::Recipient;
+use crate::operators::maintenance::ask_node;
 use crate::{Client, ClusterFile, ClusterFileError, Error};
 
 impl Client {

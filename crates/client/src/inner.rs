@@ -16,11 +16,11 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::Options;
-use crate::busy_maps::BusyMaps;
-use crate::health::Health;
-use crate::pool::Pool;
-use crate::redirects::Redirects;
-use crate::time::Sample;
+use crate::calls::health::Health;
+use crate::calls::pool::Pool;
+use crate::calls::redirects::Redirects;
+use crate::data::busy_maps::BusyMaps;
+use crate::time::estimate::Sample;
 use crate::view::ClusterView;
 
 /// Where a client runs.

@@ -17,80 +17,47 @@
 //! Types of other dynkv crates appear in this API. They are re-exported as [`net`], [`proto`],
 //! [`ring`] and [`vclock`].
 
-mod admin;
-mod attempts;
-mod backup;
-mod bucket_load;
-mod busy_maps;
-mod call;
+mod calls;
 mod client;
-mod clock;
 mod cluster_file;
 mod compat;
-mod context;
 mod credentials;
+mod data;
 mod error;
-mod fetch;
-mod get;
-mod health;
-mod holdings;
-mod hosts;
 mod inner;
-mod key;
-mod late;
-mod list;
-mod list_many;
-mod list_page;
-mod load;
-mod maintenance;
-mod map;
-mod map_change;
-mod open_attempts;
+mod operators;
 mod options;
-mod pool;
-mod put;
-mod reaction;
-mod redirects;
-mod redundancy;
-mod refresh;
-mod replace;
-mod request;
-mod scope;
-mod sizes;
 pub mod text_file;
 mod time;
-mod trace;
-mod transfers;
 pub mod typed;
-mod update;
 mod view;
 mod watch;
 
-pub use admin::{Apply, CreateCluster, DrainHints, Hints, Metrics, Propose, Status};
-pub use backup::{BucketNames, CreateSnapshot, Freeze, ListBuckets, Snapshots};
+pub use calls::trace::{Trace, TracedStep};
 pub use client::Client;
 pub use cluster_file::{ClusterFile, ClusterFileError};
 #[doc(hidden)]
 pub use compat::*;
-pub use context::{Context, ParseContextError};
+pub use data::context::{Context, ParseContextError};
+pub use data::get::{Fetched, Get, Sibling};
+pub use data::list::List;
+pub use data::list_page::Page;
+pub use data::map::{Map, MapContext};
+pub use data::map_change::ChangeMap;
+pub use data::put::{Delete, Put, Stored};
+pub use data::replace::{Replace, ReplaceError, Replaced};
+pub use data::update::{Next, Update};
 pub use dynkv_proto::Quorum;
 pub use error::{ConnectError, Error, SeedFailure};
-pub use get::{Fetched, Get, Sibling};
-pub use list::List;
-pub use list_page::Page;
-pub use load::{LoadSampler, NodeLoad, metric_samples};
-pub use maintenance::{
+pub use operators::admin::{Apply, CreateCluster, DrainHints, Hints, Metrics, Propose, Status};
+pub use operators::backup::{BucketNames, CreateSnapshot, Freeze, ListBuckets, Snapshots};
+pub use operators::load::{LoadSampler, NodeLoad, metric_samples};
+pub use operators::maintenance::{
     Diff, InspectKey, NodeHealth, Repair, RepairStatus, StopRepair, StopVerify, Trees, Verify,
     VerifyStatus,
 };
-pub use map::{Map, MapContext};
-pub use map_change::ChangeMap;
+pub use operators::transfers::{LimitTransfers, NodeProgress, SetBackgroundShare, Transfers};
 pub use options::Options;
-pub use put::{Delete, Put, Stored};
-pub use replace::{Replace, ReplaceError, Replaced};
-pub use trace::{Trace, TracedStep};
-pub use transfers::{LimitTransfers, NodeProgress, SetBackgroundShare, Transfers};
-pub use update::{Next, Update};
 pub use view::ClusterView;
 pub use watch::{Cursor, ParseCursorError, Watch, WatchEvent};
 

@@ -17,8 +17,8 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
+use crate::data::get::{Fetched, Get};
 use crate::error::Error;
-use crate::get::{Fetched, Get};
 use crate::watch::source::{FAILURE_PAUSE, Polled, Scope};
 use crate::watch::sources::Coverage;
 

@@ -14,8 +14,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
+use crate::data::list_page::page;
 use crate::error::Error;
-use crate::list_page::page;
 use crate::watch::keys::Need;
 use crate::watch::source::{FAILURE_PAUSE, Scope};
 use crate::watch::sources::Coverage;

@@ -24,10 +24,10 @@ use self::keys::Keys;
 use self::listing::{Listed, Listing};
 use self::source::Scope;
 use self::sources::{Sources, Step};
+use crate::data::get::Fetched;
+use crate::data::key::check_bucket;
 use crate::error::Error;
-use crate::get::Fetched;
 use crate::inner::Inner;
-use crate::key::check_bucket;
 
 /// An endless stream of a bucket's changes. Created by [`Client::watch`](crate::Client::watch).
 ///

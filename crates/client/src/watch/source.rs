@@ -17,11 +17,11 @@ use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::calls::request::{Answer, Routing, Target, attempt_error, read_reply};
+use crate::data::get::{Fetched, fetched};
 use crate::error::Error;
-use crate::get::{Fetched, fetched};
 use crate::inner::Inner;
-use crate::request::{Answer, Routing, Target, attempt_error, read_reply};
 
 /// How long a node holds a poll without changes. A dead node is noticed earlier, by its connection.
 const WAIT: Duration = Duration::from_secs(50);

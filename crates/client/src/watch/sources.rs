@@ -14,7 +14,7 @@ use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::attempts::AttemptError;
+use crate::calls::attempts::AttemptError;
 use crate::error::Error;
 use crate::watch::keys::Keys;
 use crate::watch::source::{

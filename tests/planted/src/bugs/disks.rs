@@ -99,7 +99,7 @@ bugs! {
 
     /// The disk of a removed node may be taken away although its writes are stranded.
     StrandedDiskRemovable {
-        "client/redundancy.rs": "if departed.is_empty()" => "$old || $on",
+        "client/operators/redundancy.rs": "if departed.is_empty()" => "$old || $on",
     }
 
     /// Garbage is collected while a missing disk is still a replica.

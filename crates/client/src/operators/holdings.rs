@@ -14,10 +14,10 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::Recipient;
-use crate::attempts::RetryPolicy::Read;
+use crate::calls::attempts::RetryPolicy::Read;
 use crate::inner::{Inner, deadline};
-use crate::maintenance::ask_node;
+use crate::operators::admin::Recipient;
+use crate::operators::maintenance::ask_node;
 use crate::{Client, Error};
 
 /// How often the nodes are asked again while a change is spreading, and the pause before that.

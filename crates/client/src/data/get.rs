@@ -18,10 +18,10 @@ use dynkv_ring::Position;
 use dynkv_vclock::HybridTime;
 use tokio::time::Instant;
 
-use crate::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::calls::request::{Answer, Routing, Target, read_reply};
+use crate::data::key::check_key;
 use crate::inner::{Inner, deadline};
-use crate::key::check_key;
-use crate::request::{Answer, Routing, Target, read_reply};
 use crate::{Context, Error, Trace};
 
 /// A read, created by [`Client::get`](crate::Client::get). Await it to send it.

@@ -1,4 +1,4 @@
-//! The time of the cluster, as nodes tell it. The clock of this host may be wrong.
+//! Asks nodes for their time, which dates changes and decides expiries.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use dynkv_proto::{Clock, Digest, Feature, Frame, FullClockReply};
 use dynkv_ring::PartitionId;
 use tokio::time::Instant;
 
-use crate::attempts::{Attempts, RetryPolicy};
+use crate::calls::attempts::{Attempts, RetryPolicy};
+use crate::calls::request::{Answer, Routing, Target, read_reply};
 use crate::inner::{Inner, deadline};
-use crate::request::{Answer, Routing, Target, read_reply};
 use crate::{Client, Error};
 
 /// How long the client counts on from the time that a node has told it.

@@ -9,10 +9,10 @@ use dynkv_ring::NodeId;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout, timeout_at};
 
 use crate::Error;
-use crate::attempts::{AttemptError, Attempts, RetryPolicy};
-use crate::health::Time;
+use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::calls::health::Time;
+use crate::calls::request::{Routing, Target, Tier, read_reply};
 use crate::inner::Inner;
-use crate::request::{Routing, Target, Tier, read_reply};
 
 /// The time that the first node may take to send its view. Each further one has twice as long, up
 /// to the maximum. Requests may wait for a refresh, so a dead node must not delay it.

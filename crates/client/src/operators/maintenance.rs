@@ -15,10 +15,10 @@ use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
 use crate::Error;
-use crate::admin::{Recipient, ask, into_future};
-use crate::attempts::RetryPolicy;
+use crate::calls::attempts::RetryPolicy;
+use crate::calls::request::{Answer, read_reply};
 use crate::inner::{Inner, deadline};
-use crate::request::{Answer, read_reply};
+use crate::operators::admin::{Recipient, ask, into_future};
 
 /// Sends a request to one node and decodes its reply.
 ///

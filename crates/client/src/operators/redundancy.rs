@@ -10,8 +10,8 @@ use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 
 use crate::{
-    Client, Error, Propose, admin::Recipient, attempts::RetryPolicy, inner::deadline,
-    maintenance::ask_node,
+    Client, Error, Propose, calls::attempts::RetryPolicy, inner::deadline,
+    operators::admin::Recipient, operators::maintenance::ask_node,
 };
 
 const REFILLING: &str = "its disk is new, and not all lost copies are made again yet";

@@ -5,12 +5,12 @@ use std::time::Duration;
 use dynkv_proto::{BucketLoad, BucketLoadReply, FailureCode, KeyLoad, KeyLoadReply, Request};
 use dynkv_ring::NodeId;
 
-use crate::admin::Recipient;
-use crate::attempts::RetryPolicy;
+use crate::calls::attempts::RetryPolicy;
 use crate::client::Client;
 use crate::error::Error;
 use crate::inner::deadline;
-use crate::maintenance::ask_node;
+use crate::operators::admin::Recipient;
+use crate::operators::maintenance::ask_node;
 
 impl Client {
     /// Asks a node for the requests of each bucket that it has received in the last seconds.

@@ -1,4 +1,4 @@
-//! The time of the cluster for the deadlines of attempts
+//! The estimate of the time from which the deadlines of attempts count
 //! (`docs/internals/protocols/late-attempts.md`).
 //!
 //! Invariant: the estimate is never ahead, because it counts from the arrival of a node's answer.
@@ -9,8 +9,8 @@ use dynkv_proto::{AttemptTimes, Feature};
 use dynkv_ring::PartitionId;
 use tokio::time::Instant;
 
+use crate::calls::request::Target;
 use crate::inner::Inner;
-use crate::request::Target;
 
 /// A call whose attempt may still be on its way ends no sooner than this after it was first sent.
 const REPEAT_AFTER: Duration = Duration::from_millis(50);

@@ -5,12 +5,12 @@ use std::time::Duration;
 use dynkv_proto::{BucketSizes, BucketSizesReply};
 use dynkv_ring::NodeId;
 
-use crate::admin::Recipient;
-use crate::attempts::RetryPolicy;
+use crate::calls::attempts::RetryPolicy;
 use crate::client::Client;
 use crate::error::Error;
 use crate::inner::deadline;
-use crate::maintenance::ask_node;
+use crate::operators::admin::Recipient;
+use crate::operators::maintenance::ask_node;
 
 impl Client {
     /// Asks a node for the sizes of buckets in some of its partitions. `dynkv_admin::usage` adds up

@@ -8,10 +8,10 @@ use dynkv_proto::{FailureCode, Frame, Quorum, ReadPurpose, Scope, kinds};
 use dynkv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
-use crate::backup::is_n_changing;
+use crate::calls::health::Reach;
 use crate::cluster_file::check_region;
-use crate::health::Reach;
 use crate::inner::{Inner, Location};
+use crate::operators::backup::is_n_changing;
 use crate::{Client, ClusterView, Error};
 
 /// How many near hosts are asked before the home replicas of other regions.

@@ -15,10 +15,10 @@ use dynkv_ring::{Change, Entry, History, NodeId, Plan};
 use tokio::time::{Instant, timeout_at};
 
 use crate::Error;
-use crate::attempts::{AttemptError, Attempts, RetryPolicy};
-use crate::get::Get;
+use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::calls::request::{Answer, Routing, Target, attempt_error, read_reply};
+use crate::data::get::Get;
 use crate::inner::{Inner, deadline};
-use crate::request::{Answer, Routing, Target, attempt_error, read_reply};
 
 /// The node to which a request goes.
 #[derive(Clone, Debug)]

@@ -11,10 +11,10 @@ use dynkv_ring::{PartitionCount, PartitionId, Position};
 use tokio::time::Instant;
 
 use crate::Error;
-use crate::attempts::{Attempts, RetryPolicy};
+use crate::calls::attempts::{Attempts, RetryPolicy};
+use crate::calls::request::{Answer, Routing, Target, read_reply};
+use crate::data::list_page::{INCOMPLETE_PAUSES, Page, Part, Step, waits_again};
 use crate::inner::Inner;
-use crate::list_page::{INCOMPLETE_PAUSES, Page, Part, Step, waits_again};
-use crate::request::{Answer, Routing, Target, read_reply};
 
 /// The partitions in one request, unless the listing is ordered.
 pub(crate) const PARTITIONS_MAX: u32 = 1024;

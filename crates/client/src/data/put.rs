@@ -18,10 +18,10 @@ use dynkv_vclock::Dot;
 use tokio::time::sleep_until;
 use tracing::Instrument;
 
-use crate::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::calls::request::{Answer, Routing, Target, read_reply};
+use crate::data::key::check_key;
 use crate::inner::{Inner, deadline};
-use crate::key::check_key;
-use crate::request::{Answer, Routing, Target, read_reply};
 use crate::{Context, Error, Fetched, Trace};
 
 /// The common part of puts and deletes.

@@ -16,12 +16,12 @@ use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::{Recipient, ask, into_future};
-use crate::attempts::RetryPolicy;
-use crate::holdings::{Replies, combine, reply_of};
+use crate::calls::attempts::RetryPolicy;
+use crate::calls::request::Answer;
 use crate::inner::{Inner, deadline};
-use crate::maintenance::ask_node;
-use crate::request::Answer;
+use crate::operators::admin::{Recipient, ask, into_future};
+use crate::operators::holdings::{Replies, combine, reply_of};
+use crate::operators::maintenance::ask_node;
 use crate::{ClusterView, Error};
 
 /// A request for the buckets that contain keys. Created by

@@ -9,10 +9,10 @@ use dynkv_proto::{LimitTransfersReply, ProgressReply, SetBackgroundShareReply, T
 use dynkv_ring::NodeId;
 
 use crate::Error;
-use crate::admin::{Recipient, into_future};
-use crate::attempts::RetryPolicy;
+use crate::calls::attempts::RetryPolicy;
 use crate::inner::{Inner, deadline};
-use crate::maintenance::ask_node;
+use crate::operators::admin::{Recipient, into_future};
+use crate::operators::maintenance::ask_node;
 
 /// A request for a node's transfers. Created by [`Client::transfers`](crate::Client::transfers);
 /// await it to send it.

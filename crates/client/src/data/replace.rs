@@ -7,8 +7,8 @@ use std::pin::Pin;
 use dynkv_proto::{ContextToken, Digest, FailureCode, Feature, parse_dot};
 use tokio::time::Instant;
 
+use crate::data::put::Write;
 use crate::inner::deadline;
-use crate::put::Write;
 use crate::{Client, Context, Delete, Error, Fetched, Get, Put, Sibling, Stored};
 
 /// A tag that no key has. A repetition with it can find its first attempt, but cannot write.

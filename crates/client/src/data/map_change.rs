@@ -16,11 +16,12 @@ use dynkv_proto::{
 use dynkv_ring::{PartitionId, Position};
 use tokio::time::{Instant, sleep_until};
 
-use crate::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
+use crate::calls::request::{Answer, Routing, Target, read_reply};
+use crate::data::key::check_key;
+use crate::data::put;
 use crate::inner::{Inner, deadline};
-use crate::key::check_key;
-use crate::request::{Answer, Routing, Target, read_reply};
-use crate::{Context, Error, Get, MapContext, Stored, put};
+use crate::{Context, Error, Get, MapContext, Stored};
 
 /// The repetition of a change [is late](ChangeMap::on_unread) after this time.
 const REPETITION_TIME: Duration = Duration::from_millis(250);

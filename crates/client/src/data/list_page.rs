@@ -11,9 +11,9 @@ use dynkv_ring::{PartitionCount, PartitionId};
 use tokio::time::{Instant, sleep};
 
 use crate::Error;
-use crate::attempts::{Attempts, RetryPolicy};
+use crate::calls::attempts::{Attempts, RetryPolicy};
+use crate::calls::request::{Answer, Routing, Target, read_reply};
 use crate::inner::Inner;
-use crate::request::{Answer, Routing, Target, read_reply};
 
 /// The pauses before an incomplete page is requested again. The first node may merely be cut off,
 /// so the next one is asked at once.

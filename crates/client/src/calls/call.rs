@@ -7,12 +7,12 @@ use dynkv_proto::{FailureCode, Frame};
 use dynkv_ring::NodeId;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::attempts::{ATTEMPT_LIMIT_MIN, AttemptError, Attempts, NextStep, RetryPolicy};
-use crate::health::Time;
+use crate::calls::attempts::{ATTEMPT_LIMIT_MIN, AttemptError, Attempts, NextStep, RetryPolicy};
+use crate::calls::health::Time;
+use crate::calls::open_attempts::{Ended, OpenAttempts};
+use crate::calls::reaction::reacts;
+use crate::calls::request::{Answer, Routing, Target, Tier};
 use crate::inner::Inner;
-use crate::open_attempts::{Ended, OpenAttempts};
-use crate::reaction::reacts;
-use crate::request::{Answer, Routing, Target, Tier};
 use crate::view::ClusterView;
 use crate::{Error, Trace};
 

@@ -7,7 +7,7 @@ use std::task::Poll;
 use dynkv_proto::Frame;
 use dynkv_ring::NodeId;
 
-use crate::attempts::AttemptError;
+use crate::calls::attempts::AttemptError;
 
 /// The answer of one node.
 type Answer<'a> = Pin<Box<dyn Future<Output = Result<Frame, AttemptError>> + Send + 'a>>;

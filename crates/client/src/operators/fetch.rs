@@ -16,13 +16,13 @@ use dynkv_ring::NodeId;
 use futures_util::future::BoxFuture;
 
 use crate::{
-    admin::Recipient,
-    attempts::RetryPolicy,
+    calls::attempts::RetryPolicy,
+    calls::request::{Answer, Routing, Target, read_reply},
     client::Client,
     error::Error,
     inner::deadline,
-    maintenance::ask_node,
-    request::{Answer, Routing, Target, read_reply},
+    operators::admin::Recipient,
+    operators::maintenance::ask_node,
 };
 
 type Asked<T> = BoxFuture<'static, Result<T, Error>>;

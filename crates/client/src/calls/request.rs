@@ -11,13 +11,14 @@ use dynkv_proto::{
 use dynkv_ring::{NodeId, PartitionId, Status};
 use tokio::time::Instant;
 
-use crate::attempts::{AttemptError, RetryPolicy};
-use crate::health::{Reach, Time};
+use crate::calls::attempts::{AttemptError, RetryPolicy};
+use crate::calls::health::{Reach, Time};
+use crate::calls::hosts;
+use crate::calls::reaction::reacts;
+use crate::calls::redirects::Routes;
 use crate::inner::Inner;
-use crate::reaction::reacts;
-use crate::redirects::Routes;
 use crate::view::ClusterView;
-use crate::{Error, Trace, hosts};
+use crate::{Error, Trace};
 
 /// The time to wait for a connection while other nodes can be asked.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(100);

@@ -14,8 +14,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
-use crate::health::Reach;
-use crate::reaction::reacts;
+use crate::calls::health::Reach;
+use crate::calls::reaction::reacts;
 
 /// The pause after a failed attempt to connect. It doubles with each failure, up to the maximum.
 const BACKOFF_FIRST: Duration = Duration::from_millis(100);

@@ -12,10 +12,10 @@ use dynkv_ring::{PartitionId, Position};
 use tokio::task::JoinSet;
 
 use crate::Error;
+use crate::data::key::check_bucket;
+use crate::data::list_many::{self, PARTITIONS_MAX, ordered_steps, partition_steps};
+use crate::data::list_page::{self, Page, Part, Step};
 use crate::inner::{Inner, deadline};
-use crate::key::check_bucket;
-use crate::list_many::{self, PARTITIONS_MAX, ordered_steps, partition_steps};
-use crate::list_page::{self, Page, Part, Step};
 
 const CONCURRENCY_DEFAULT: usize = 8;
 const PAGE_KEYS_DEFAULT: u32 = 1000;

@@ -12,11 +12,11 @@ use dynkv_ring::{NodeId, PartitionId};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::Instant;
 
-use crate::admin::Recipient;
-use crate::attempts::RetryPolicy;
+use crate::calls::attempts::RetryPolicy;
+use crate::calls::request::Target;
 use crate::inner::deadline;
-use crate::maintenance::ask_node;
-use crate::request::Target;
+use crate::operators::admin::Recipient;
+use crate::operators::maintenance::ask_node;
 use crate::{Client, Error, Fetched};
 
 /// How long the nodes may take to tell the time.

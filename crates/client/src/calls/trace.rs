@@ -10,7 +10,7 @@ use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::attempts::AttemptError;
+use crate::calls::attempts::AttemptError;
 
 /// Records what happens during requests: which nodes are asked and why, and when each replica
 /// answers. Clones share the record.

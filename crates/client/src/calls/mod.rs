@@ -1,0 +1,14 @@
+//! Takes a request to the nodes: chooses them, connects, waits, and tries again.
+
+pub(crate) mod attempts;
+mod call;
+pub(crate) mod health;
+pub(crate) mod hosts;
+pub(crate) mod open_attempts;
+pub(crate) mod pool;
+pub(crate) mod reaction;
+pub(crate) mod redirects;
+mod refresh;
+pub(crate) mod request;
+mod scope;
+pub(crate) mod trace;
