@@ -26,7 +26,7 @@ pub(crate) struct CallStream {
     remote: SocketAddr,
     /// Whether the node takes the requests from the queue: see [`direct`](crate::direct).
     is_direct: AtomicBool,
-    /// Grows whenever that node reacts.
+    /// Grows whenever bytes of an answer arrive, or the node takes a request directly.
     signs_of_life: AtomicU64,
 }
 
@@ -59,6 +59,12 @@ impl CallStream {
             }
             Err(_) => Err(pending.timed_out(timeout)),
         }
+    }
+
+    /// Sends a probe. Its answer only counts as a sign of life.
+    pub(crate) fn probe(&self) {
+        self.calls().probe();
+        self.wake.notify_one();
     }
 
     /// Refuses new calls and queued ones. Calls already sent may still be answered.
@@ -174,6 +180,7 @@ impl CallStream {
                     if let Err(error) = reader.fill().await {
                         break error;
                     }
+                    self.show_life();
                     tokio::task::coop::consume_budget().await;
                 }
                 Err(error) => break error,

@@ -6,7 +6,8 @@
 
 use std::collections::VecDeque;
 
-use dynkv_proto::{Frame, kinds};
+use bytes::Bytes;
+use dynkv_proto::{Clock, Frame, kinds};
 use tokio::sync::oneshot;
 
 use crate::call_error::CallError;
@@ -14,6 +15,14 @@ use crate::wire::Batch;
 
 /// The polls of watches on a stream. They wait for long, so they have a limit of their own.
 const POLLS_MAX: usize = 16 * 1024;
+
+/// The id of probes. It matches no slot, so their answers are dropped.
+const PROBE_ID: u64 = u64::MAX;
+
+/// A request that a node answers at once, and without its disk.
+pub(crate) fn probe() -> Frame {
+    Frame::new(&Clock { partition: 0 }, Bytes::new())
+}
 
 /// Receives the answer or the error of a call.
 pub(crate) type Reply = oneshot::Receiver<Result<Frame, CallError>>;
@@ -44,6 +53,7 @@ pub(crate) struct Calls {
     queued_bytes: usize,
     /// The pending calls that are polls of watches.
     polls: usize,
+    is_probe_due: bool,
     in_flight_max: usize,
     queue_bytes_max: usize,
     /// The reason why new calls are refused, if they are.
@@ -77,6 +87,7 @@ impl Calls {
             queue,
             queued_bytes: 0,
             polls: 0,
+            is_probe_due: false,
             in_flight_max,
             queue_bytes_max,
             closed: None,
@@ -123,6 +134,11 @@ impl Calls {
         Ok((id, reply))
     }
 
+    /// Puts a probe before the queued requests. It needs no slot, so a busy stream takes it, too.
+    pub(crate) fn probe(&mut self) {
+        self.is_probe_due = true;
+    }
+
     /// Moves queued requests into `batch` until it is full. They count as sent from then on.
     pub(crate) fn fill(&mut self, batch: &mut Batch) {
         while !batch.is_full()
@@ -134,6 +150,9 @@ impl Calls {
 
     /// Takes the oldest queued request. It counts as sent from then on.
     pub(crate) fn next_request(&mut self) -> Option<(u64, Frame)> {
+        if std::mem::take(&mut self.is_probe_due) && !self.is_closed() {
+            return Some((PROBE_ID, probe()));
+        }
         loop {
             let id = self.queue.pop_front()?;
             let Some(slot) = slot_of_mut(&mut self.slots, id) else { continue };

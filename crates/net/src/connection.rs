@@ -13,11 +13,14 @@ use tokio::time::sleep;
 
 use crate::call_error::CallError;
 use crate::call_stream::{CallStreams, describe};
+use crate::calls::probe;
 use crate::credential::{Credential, GRACE, RevocationList};
 use crate::name::PeerName;
 use crate::options::Options;
+use crate::silence::{Liveness, Signs};
 use crate::slack::slack;
 use crate::verify::CertificateError;
+use crate::watch::{LivenessWatch, Watched};
 use crate::wire::{Class, FrameReader, Lane, close_code, too_large};
 
 /// A node is far if no round trip to it was shorter than this.
@@ -36,8 +39,11 @@ struct Inner {
     peer: Arc<Credential>,
     founding: Option<FoundingId>,
     streams: CallStreams,
+    watched: Arc<Watched>,
     frame_bytes_max: usize,
 }
+
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of silence checks within one idle timeout.
 const SILENCE_CHECKS: u32 = 3;
@@ -121,7 +127,9 @@ impl Connection {
         let frame_bytes_max = options.frame_bytes_max;
         let peer = Arc::new(peer);
         tokio::spawn(close_when_ended(quinn.clone(), streams.clone(), peer.clone(), revocations));
-        let inner = Arc::new(Inner { quinn, remote, peer, founding, streams, frame_bytes_max });
+        let watched = Watched::start(quinn.clone(), streams.clone());
+        let inner =
+            Arc::new(Inner { quinn, remote, peer, founding, streams, watched, frame_bytes_max });
         tokio::spawn(close_when_silent(Arc::downgrade(&inner), options.idle_timeout()));
         Connection(inner)
     }
@@ -193,13 +201,34 @@ impl Connection {
         Some(self.rtt_min()).filter(|least| *least >= FAR && !self.is_direct()).unwrap_or_default()
     }
 
-    /// A number that grows whenever the node reacts: its datagrams, or the requests that it has
-    /// taken directly and its answers to them.
-    pub(crate) fn signs_of_life(&self) -> u64 {
-        match self.is_direct() {
-            true => self.0.streams.iter().map(|stream| stream.signs_of_life()).sum(),
-            false => self.0.quinn.stats().udp_rx.datagrams,
-        }
+    /// Watches whether the node reacts. Call it before a request is sent.
+    ///
+    /// While a watch exists and nothing arrives, the node gets [`Clock`](dynkv_proto::Clock)
+    /// requests as probes. All watches of a connection share the probes and their result.
+    pub fn watch(&self) -> LivenessWatch {
+        self.0.watched.watch()
+    }
+
+    /// How the node reacts, as far as [watches](Connection::watch) have found out lately.
+    pub fn liveness(&self) -> Liveness {
+        self.0.watched.liveness()
+    }
+
+    /// Sends a probe now. Returns whether the node reacts before it would count as silent.
+    pub async fn reacts(&self) -> bool {
+        let watch = self.watch();
+        let answered = tokio::time::timeout(self.signs().silent_after(), self.ping()).await;
+        // A probe waits long at a busy node, which still answers other requests.
+        answered.unwrap_or_else(|_| watch.liveness() == Liveness::Steady)
+    }
+
+    /// Whether the node answers a probe. A refusal is an answer, too.
+    pub(crate) async fn ping(&self) -> bool {
+        self.call(Class::Foreground, probe(), PING_TIMEOUT).await.is_ok()
+    }
+
+    pub(crate) fn signs(&self) -> Signs {
+        self.0.watched.signs()
     }
 
     /// Whether new calls will fail, because the connection is closed or the node is shutting down.

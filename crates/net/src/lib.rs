@@ -66,7 +66,7 @@
 //! acted on it. A request counts as sent from the moment it is passed to QUIC.
 //!
 //! A silent peer is noticed after [`idle_timeout_ms`](Options::idle_timeout_ms), and with a
-//! [`SilenceWatch`] much sooner. Connections to a node that has restarted end at once. Connecting
+//! [`LivenessWatch`] much sooner. Connections to a node that has restarted end at once. Connecting
 //! takes at most [`connect_timeout_ms`](Options::connect_timeout_ms). An endpoint with many idle
 //! connections can ping them less often, with [`Endpoint::set_keep_alive`].
 //!
@@ -108,12 +108,15 @@ mod options;
 mod resolve;
 mod right;
 mod serve;
-mod silence;
+#[doc(hidden)]
+pub mod silence;
+mod silence_watch;
 #[doc(hidden)]
 pub mod slack;
 mod tls;
 mod verify;
 mod versions;
+mod watch;
 mod wide;
 mod wire;
 
@@ -128,8 +131,11 @@ pub use name::{LABEL_BYTES_MAX, NAME_BUCKETS_MAX, NameError, PeerName, Role};
 pub use options::Options;
 pub use right::{Forbidden, Right};
 pub use serve::{Handler, Responder};
-pub use silence::SilenceWatch;
+#[doc(inline)]
+pub use silence::Liveness;
+pub use silence_watch::SilenceWatch;
 pub use verify::{CertificateError, Expect};
+pub use watch::LivenessWatch;
 pub use wire::Class;
 
 /// The target of the log lines that say which credential has made an administrative change.
