@@ -3,7 +3,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
-use dynkv_net::{CallError, Class};
+use dynkv_net::{CallError, Class, Liveness};
 use dynkv_proto::{Clock, Frame, PeerStatus};
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
@@ -37,7 +37,6 @@ impl Peers {
     pub(super) fn answered(&self, peer: &Peer, at: Instant) {
         let at = self.gossip.time_of(at);
         peer.answered_us.store(at.as_micros() as u64, Ordering::Relaxed);
-        peer.is_silent.store(false, Ordering::Relaxed);
         if peer.failing.load(Ordering::Relaxed) {
             peer.failing.store(false, Ordering::Relaxed);
             self.gossip.call_succeeded(peer.id, at);
@@ -146,11 +145,13 @@ impl Peers {
     pub(crate) async fn reacts(&self, node: NodeId) -> bool {
         let frame = Frame::new(&Clock { partition: 0 }, Bytes::new());
         let asked =
-            self.call_with(node, Class::Foreground, frame, SILENCE_MIN, Patience::WhileAlive);
+            self.call_with(node, Class::Foreground, frame, SILENCE_MIN, Patience::WhileHeard);
         matches!(asked.await, Ok(_) | Err(PeerError::Refused(_)))
     }
 
     /// Returns when `node` has not reacted to two requests in a row. One may have been lost.
+    ///
+    /// For long waits: it sends fewer probes than [`until`](Peers::until).
     pub(crate) async fn until_silent(&self, node: NodeId) {
         loop {
             tokio::time::sleep(ASK_PAUSE).await;
@@ -158,6 +159,25 @@ impl Peers {
                 return;
             }
         }
+    }
+
+    /// Returns when `node` has this liveness, or a worse one.
+    pub(crate) async fn until(&self, node: NodeId, liveness: Liveness) {
+        match self.peer(node).connected() {
+            Some(connection) => _ = connection.watch().until(|it| it >= liveness).await,
+            None => Box::pin(self.until_silent(node)).await,
+        }
+    }
+
+    /// Whether `node` has no connection, or has fallen silent while calls wait for it.
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+        self.peer(node).connected().is_none_or(|it| it.liveness() >= Liveness::Silent)
+    }
+
+    /// Waits while `node` is quiet. Returns whether it is steady then.
+    pub(crate) async fn settles(&self, node: NodeId) -> bool {
+        let Some(connection) = self.peer(node).connected() else { return false };
+        connection.watch().until(|it| it != Liveness::Quiet).await == Liveness::Steady
     }
 
     /// Whether the failure detector suspects `node` to be down.
@@ -207,9 +227,11 @@ impl Peers {
         peer.write_latency.get().max(peer.distance())
     }
 
-    /// Whether the latest call to `node` got no answer.
+    /// Whether the latest call to `node` got no answer, or the node is silent or falters.
     pub(crate) fn is_failing(&self, node: NodeId) -> bool {
-        self.peer(node).failing.load(Ordering::Relaxed)
+        let peer = self.peer(node);
+        peer.failing.load(Ordering::Relaxed)
+            || peer.connected().is_some_and(|it| it.liveness() >= Liveness::Faltering)
     }
 
     /// Sorts `nodes`: reachable ones before the others, then those that have answered the latest

@@ -10,7 +10,6 @@ pub(crate) mod gossip;
 mod health;
 mod lag;
 mod peer;
-mod silence;
 mod table;
 
 pub(crate) use self::{

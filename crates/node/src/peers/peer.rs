@@ -31,10 +31,6 @@ pub(super) struct Peer {
     pub(super) answered_us: AtomicU64,
     /// Whether a call has failed since it last answered.
     pub(super) failing: AtomicBool,
-    /// Whether it has not reacted to a probe in time, and has answered nothing since.
-    pub(super) is_silent: AtomicBool,
-    /// Whether such a probe is under way.
-    pub(super) is_probed: AtomicBool,
     /// Whether the failure detector suspects it, at the last review.
     pub(super) suspected: AtomicBool,
     /// Whether it was up at the last review.

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use dynkv_net::{CallError, Class, Connection, Endpoint, Identity, RequestBytes, SilenceWatch};
+use dynkv_net::{CallError, Class, Connection, Endpoint, Identity, Liveness, RequestBytes};
 use dynkv_proto::{Feature, Frame, Message, kinds};
 use dynkv_ring::{FoundingId, NodeId};
 use parking_lot::Mutex;
@@ -37,35 +37,28 @@ pub(crate) enum Patience {
     /// Until the timeout.
     Full,
     /// Until the timeout, or until the peer is found silent: down, paused or cut off.
-    WhileAlive,
-    /// The same, also if the peer falls silent after it has acknowledged the request.
     WhileHeard,
-    /// Like `WhileHeard`, for a peer that has probably failed: it is probed at once.
+    /// The same, but a peer that has reacted to the request is left only when it is gone.
+    WhileAlive,
+    /// Like `WhileHeard`, for a peer that has probably failed: it gets little time to connect.
     Suspicious,
 }
 
-async fn call_while_alive(
+async fn call_while_heard(
     connection: &Connection,
     class: Class,
     frame: Frame,
     (timeout, patience): (Duration, Patience),
 ) -> Result<Frame, CallError> {
-    let mut watch = SilenceWatch::new(connection);
-    if patience == Patience::Suspicious {
-        watch.probe();
-    }
-    let silent = async {
-        match patience {
-            Patience::WhileAlive => watch.silent().await,
-            _ => watch.falls_silent().await,
-        }
-    };
+    let later = if patience == Patience::WhileAlive { Liveness::Gone } else { Liveness::Silent };
+    let begun = Instant::now();
+    let watch = connection.watch();
     tokio::select! {
         biased;
         answer = connection.call(class, frame, timeout) => answer,
-        silent = silent => Err(CallError::TimedOut {
+        () = watch.until_silent(later) => Err(CallError::TimedOut {
             remote: connection.remote_address(),
-            timeout_ms: silent.as_millis() as u64,
+            timeout_ms: begun.elapsed().as_millis() as u64,
         }),
     }
 }
@@ -146,8 +139,6 @@ impl Peers {
                 down_since: Mutex::new(None),
                 answered_us: AtomicU64::new(0),
                 failing: AtomicBool::new(false),
-                is_silent: AtomicBool::new(false),
-                is_probed: AtomicBool::new(false),
                 suspected: AtomicBool::new(false),
                 up: AtomicBool::new(false),
             })
@@ -193,9 +184,13 @@ impl Peers {
         let started = Instant::now();
         let allowed = deadline.saturating_duration_since(started);
         let answer = match patience {
-            Patience::Full => connection.call(class, frame, allowed).await,
+            Patience::Full => {
+                // A client waits, so the coordinator may soon ask whether the peer is silent.
+                let _watch = (class == Class::Foreground).then(|| connection.watch());
+                connection.call(class, frame, allowed).await
+            }
             // Boxed for the same reason.
-            _ => Box::pin(call_while_alive(&connection, class, frame, (allowed, patience))).await,
+            _ => Box::pin(call_while_heard(&connection, class, frame, (allowed, patience))).await,
         };
         let ended = Instant::now();
         match &answer {

@@ -45,8 +45,8 @@ impl Facts<NodeId> for Situation<'_> {
         self.core.peers.has_answered_within(node, time)
     }
 
-    fn probe(&self, home: NodeId) -> bool {
-        self.core.peers.probe(home)
+    fn is_silent(&self, home: NodeId) -> bool {
+        self.core.peers.is_silent(home)
     }
 
     fn usual_latency(&self) -> Duration {

@@ -5,13 +5,17 @@ use std::time::Duration;
 use dynkv_net::slack::slack;
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use dynkv_state::{ReadFirst, State};
+use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep};
 
 use crate::{
     coordinator::{
         read::{Missed, Read, get::read_quorum, merged::MergedRead},
         request::{Context, cluster_time, effective_properties, failure, wait_for_next_members},
-        write::own_copy::{depend_on, forget_older, merge_here},
+        write::{
+            once::{needs_partners, until_cut_off, until_disk_is_late},
+            own_copy::{depend_on, forget_older, merge_here},
+        },
     },
     core::{Core, placement::is_up},
     partitions::MergeError,
@@ -37,10 +41,19 @@ pub(super) async fn read_first(
     read: ReadFirst,
     quorum: &BucketProperties,
 ) -> Result<bool, Failure> {
-    match read {
-        ReadFirst::Quorum => catch_up(core, context, key, false).await,
-        ReadFirst::Majority => catch_up(core, context, key, true).await,
-        ReadFirst::MajorityIfPossible => try_catch_up(core, context, key, quorum).await,
+    let watched = needs_partners(context, quorum).then(|| context.clone());
+    let cut_off = OptionFuture::from(watched.as_ref().map(|it| until_cut_off(core, it, key)));
+    let read = async {
+        match read {
+            ReadFirst::Quorum => catch_up(core, context, key, false).await,
+            ReadFirst::Majority => catch_up(core, context, key, true).await,
+            ReadFirst::MajorityIfPossible => try_catch_up(core, context, key, quorum).await,
+        }
+    };
+    tokio::select! {
+        biased;
+        is_whole = read => is_whole,
+        Some(refusal) = cut_off => Err(refusal),
     }
 }
 
@@ -123,7 +136,13 @@ pub(super) async fn store_read(
         depend_on(core, context, incoming);
         return Ok(true);
     }
-    match merge_here(core, context, key, incoming).await {
+    let late = until_disk_is_late(core, context);
+    let stored = tokio::select! {
+        biased;
+        stored = merge_here(core, context, key, incoming) => stored,
+        refusal = late => return Err(refusal),
+    };
+    match stored {
         Ok(()) => Ok(true),
         Err(HintError::Refused(MergeError::Behind(_))) => {
             wait_for_round(context, overtaken_at).await.map(|()| false)
@@ -169,7 +188,11 @@ async fn try_catch_up(
         return catch_up(core, context, key, true).await;
     }
     let read = tokio::time::timeout(limit, catch_up(core, context, key, true)).await;
-    Ok(matches!(read, Ok(Ok(true))))
+    match read {
+        // The write would wait for the late disk once more.
+        Ok(Err(refusal)) if refusal.code == FailureCode::Storage => Err(refusal),
+        read => Ok(matches!(read, Ok(Ok(true)))),
+    }
 }
 
 /// More than half of the replicas, or of those in the region to which the request is confined.

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_net::Class;
+use dynkv_net::{Class, Liveness};
 use dynkv_proto::{Clock, Failure, FailureCode, Feature, Frame};
 use dynkv_ring::NodeId;
 
@@ -71,18 +71,28 @@ pub(crate) async fn ask_leader(
         let probed =
             core.peers.call_with(leader, Class::Foreground, probe, timeout, patience).await;
         probed.map_err(|error| PeerError::Unreachable(error.to_string()))?;
-        let patience = Patience::WhileHeard;
-        return core.peers.call_with(leader, Class::Foreground, frame, timeout, patience).await;
+        if !core.peers.settles(leader).await {
+            return Err(PeerError::Unreachable("it hardly reacts".into()));
+        }
+        let call =
+            core.peers.call_with(leader, Class::Foreground, frame, timeout, Patience::WhileHeard);
+        return tokio::select! {
+            biased;
+            answered = call => answered,
+            () = core.peers.until(leader, Liveness::Faltering) => Err(has_failed(leader)),
+        };
     }
     let mut call = Box::pin(core.peers.call(leader, Class::Foreground, frame, timeout));
     loop {
         match tokio::time::timeout(LOOK_PERIOD, &mut call).await {
             Ok(answered) => return answered,
             Err(_) if core.peers.is_reachable(leader) => {}
-            Err(_) => {
-                let message = format!("node {leader} went down while it had this write");
-                return Err(PeerError::Refused(Failure::unknown(FailureCode::NoAnswer, message)));
-            }
+            Err(_) => return Err(has_failed(leader)),
         }
     }
+}
+
+fn has_failed(leader: NodeId) -> PeerError {
+    let message = format!("node {leader} stopped answering while it had this write");
+    PeerError::Refused(Failure::unknown(FailureCode::NoAnswer, message))
 }

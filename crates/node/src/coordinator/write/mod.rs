@@ -59,8 +59,8 @@ pub(super) async fn coordinate(
     // The rare steps are boxed, so that the task of a plain put stays small.
     let written = async {
         let Write { key, quorum, new, .. } = write;
-        if context.is_once {
-            Box::pin(once::check_partners(core, &context, key, quorum)).await?;
+        if once::needs_partners(&context, quorum) {
+            Box::pin(once::check_partners(core, &context, key)).await?;
         }
         let permit = write_queue.enter(write.bytes, context.deadline).await;
         let permit = permit.ok_or_else(|| overloaded(core, &context))?;

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use dynkv_net::slack::slack;
+use dynkv_net::{Liveness, slack::slack};
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use dynkv_ring::NodeId;
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
@@ -42,40 +42,51 @@ fn partners(core: &Core, context: &Context, key: &Key) -> Vec<NodeId> {
     all.filter(|node| core.peers.is_reachable(*node)).take(PARTNERS_MAX).collect()
 }
 
-/// Refuses the write if it needs other nodes, and none of them reacts.
+/// Whether the write cannot be repeated, and needs other nodes.
+pub(super) fn needs_partners(context: &Context, quorum: &BucketProperties) -> bool {
+    context.is_once
+        && context.groups(true).greatest().max(quorum.w.min(context.quorum_max()).into()) >= 2
+}
+
+/// Refuses the write if no other node reacts.
 pub(super) async fn check_partners(
     core: &Core,
     context: &Context,
     key: &Key,
-    quorum: &BucketProperties,
 ) -> Result<(), Failure> {
     let was_heard = |home: &NodeId| core.peers.has_answered_within(*home, HEARD_WITHIN);
-    let needed = context.groups(true).greatest().max(quorum.w.min(context.quorum_max()).into());
-    if needed < 2 || context.members.homes.iter().any(was_heard) {
+    if context.members.homes.iter().any(was_heard) {
         return Ok(());
     }
     let partners = partners(core, context, key);
     let asked: FuturesUnordered<_> = partners.iter().map(|node| core.peers.reacts(*node)).collect();
     if asked.any(std::future::ready).await {
-        return Ok(());
+        Ok(())
+    } else {
+        Err(cut_off(core, context, &partners))
     }
+}
+
+fn cut_off(core: &Core, context: &Context, partners: &[NodeId]) -> Failure {
     let silent: Vec<&str> = partners.iter().map(NodeId::as_str).collect();
     let message = format!(
         "node {} hears nothing from {}: nothing was written; see `dyn status`",
         core.cluster.me.id,
         silent.join(", ")
     );
-    Err(failure(&context.view, FailureCode::Quorum, message))
+    failure(&context.view, FailureCode::Quorum, message)
 }
 
-/// Returns if this node is cut off while it waits for acknowledgements.
-pub(super) async fn until_cut_off(core: &Core, context: &Context, key: &Key) {
+/// Returns a refusal if this node is cut off while the write waits for other nodes.
+pub(super) async fn until_cut_off(core: &Core, context: &Context, key: &Key) -> Failure {
     // Most writes end before they would need the list of fallbacks.
     sleep(HEARD_WITHIN / 2).await;
-    match &partners(core, context, key)[..] {
-        [] => std::future::pending().await,
-        partners => drop(join_all(partners.iter().map(|it| core.peers.until_silent(*it))).await),
+    let partners = partners(core, context, key);
+    if partners.is_empty() {
+        return std::future::pending().await;
     }
+    join_all(partners.iter().map(|it| core.peers.until(*it, Liveness::Gone))).await;
+    cut_off(core, context, &partners)
 }
 
 /// Takes back a write that the disk is late to begin, if another home replica can take it. Never
@@ -85,20 +96,32 @@ pub(super) async fn withdraw(
     context: &Context,
     decided: Option<Arc<AtomicBool>>,
 ) -> Failure {
-    let me = core.cluster.me.id;
     if let Some(decided) = decided {
-        let homes = context.read_homes();
-        let others = homes.iter().filter(|home| **home != me);
-        let others = others.filter(|home| core.peers.is_reachable(**home));
-        if let Some(usual) = others.map(|home| core.peers.write_latency(*home)).max() {
-            sleep(LATE_MIN.max(usual * LATE_FACTOR) + slack()).await;
-            if !decided.swap(true, Ordering::SeqCst) {
-                let message = format!(
-                    "the disk of node {me} is slow, so nothing was written: see `dyn diag`"
-                );
-                return failure(&context.view, FailureCode::Storage, message);
-            }
+        let refusal = until_disk_is_late(core, context).await;
+        if !decided.swap(true, Ordering::SeqCst) {
+            return refusal;
         }
     }
     std::future::pending().await
+}
+
+/// Returns a refusal when a step of the disk that begins now is late. Never returns if the client
+/// can repeat the write, or if no other home replica can take it.
+pub(super) fn until_disk_is_late(
+    core: &Core,
+    context: &Context,
+) -> impl Future<Output = Failure> + use<> {
+    let me = core.cluster.me.id;
+    let view = context.view.clone();
+    let homes = context.read_homes();
+    let others = homes.iter().filter(|home| context.is_once && **home != me);
+    let others = others.filter(|home| core.peers.is_reachable(**home));
+    let usual = others.map(|home| core.peers.write_latency(*home)).max();
+    async move {
+        let Some(usual) = usual else { return std::future::pending().await };
+        sleep(LATE_MIN.max(usual * LATE_FACTOR) + slack()).await;
+        let message =
+            format!("the disk of node {me} is slow, so nothing was written: see `dyn diag`");
+        failure(&view, FailureCode::Storage, message)
+    }
 }

@@ -438,23 +438,21 @@ impl<'a> Replication<'a> {
         let cut_off = context.is_once.then(|| Box::pin(once::until_cut_off(core, context, key)));
         let mut cut_off = OptionFuture::from(cut_off);
         // One timer is enough: `late_at` comes before the deadline.
-        let mut timer = pin!(tokio::time::sleep_until(late_at.min(begun + LOOK_PERIOD)));
+        let mut timer = pin!(tokio::time::sleep_until(late_at));
         while self.quorum.verdict() == Verdict::Waiting || !is_late && self.awaits_other_host() {
             tokio::select! {
                 biased;
                 Some(ack) = self.acks.next() => self.take(ack),
-                Some(()) = &mut cut_off => break,
+                Some(_) = &mut cut_off => break,
                 () = &mut timer => {
                     let now = Instant::now();
                     if now >= context.deadline {
                         break;
                     }
-                    is_late = now >= late_at;
-                    let next = if is_late { context.deadline } else { late_at };
-                    timer.as_mut().reset(next.min(now + LOOK_PERIOD));
-                    // Also before they are late, so that their silence is known by then.
-                    let gone = self.silent_or_hanging(begun);
-                    if is_late && self.quorum.verdict() == Verdict::Waiting {
+                    is_late = true;
+                    timer.as_mut().reset(context.deadline.min(now + LOOK_PERIOD));
+                    if self.quorum.verdict() == Verdict::Waiting {
+                        let gone = self.silent_or_hanging(begun);
                         self.sync_elsewhere();
                         gone.into_iter().for_each(|home| self.replace_late(home));
                         if self.is_overtaken && now >= late_at + self.travel_time() + slack() {
@@ -508,7 +506,7 @@ impl<'a> Replication<'a> {
         };
         let awaited = context.members.homes.iter().copied().filter(is_awaited);
         let hangs = waited >= HANGS_AFTER + slack();
-        awaited.filter(|home| is_last_chance || hangs || !core.peers.probe(*home)).collect()
+        awaited.filter(|home| is_last_chance || hangs || core.peers.is_silent(*home)).collect()
     }
 
     fn travel_time(&self) -> Duration {

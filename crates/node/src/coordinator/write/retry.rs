@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
-use dynkv_net::Class;
+use dynkv_net::{Class, Liveness, silence::SILENT_MIN};
 use dynkv_proto::{Failure, FailureCode, Frame, FullPutLookupReply, PutId, PutLookup, PutOutcome};
 use dynkv_ring::NodeId;
 use dynkv_vclock::Dot;
@@ -15,6 +15,7 @@ use crate::{
         write::{
             condition::has_promises,
             own_copy::{depend_on, merge_here},
+            replicate::late_after,
         },
     },
     core::Core,
@@ -31,8 +32,8 @@ const TRIED_MAX: usize = 64;
 /// Looking up earlier attempts may take this fraction (one third) of the time left.
 pub(super) const LOOKUP_FRACTION: u32 = 3;
 
-/// The time of a silent node at the third leader of a conditional write. The client and the second
-/// leader have already waited for it, and a missing answer only leaves the write uncertain.
+/// The time of a node that is known to have failed. The client has already waited for it, and a
+/// missing answer only leaves the write uncertain.
 const HURRIED_LOOKUP: Duration = Duration::from_millis(8);
 
 /// What became of the earlier attempts of a put.
@@ -70,7 +71,8 @@ pub(super) async fn find_earlier_attempts(
     let question = PutLookup { bucket, key: key.key.clone().into(), put_id, attempt, stamp };
     let (frame, timeout) =
         (Frame::new(&question, Bytes::new()), context.time_left() / LOOKUP_FRACTION);
-    let mut writers = Writers::new(context, me, new.operation.if_tag().is_some(), tried);
+    let is_conditional = new.operation.if_tag().is_some();
+    let mut writers = Writers::new(context, me, is_conditional, tried);
     writers.note(me, mine, core.replica.forwards.receivers(put_id, attempt));
     // Other home replicas may know more of the put than a writer that is silent.
     let is_well = |home: &NodeId| core.peers.is_reachable(*home) && !core.peers.is_failing(*home);
@@ -78,15 +80,22 @@ pub(super) async fn find_earlier_attempts(
         context.members.homes.iter().copied().filter(is_well).collect();
     let (mut answers, mut dots, mut has_won) = (FuturesUnordered::new(), BTreeSet::new(), false);
     let mut asked = BTreeSet::from([me]);
-    let is_hurried = new.operation.if_tag().is_some() && tried.is_some_and(|it| it.len() > 1);
+    // The third leader of a conditional write does not wait for the first one again.
+    let is_hurried = is_conditional && tried.is_some_and(|it| it.len() > 1);
     loop {
         let nodes = witnesses.drain(..).chain(writers.possible.iter().copied());
         for node in nodes.filter(|it| asked.insert(*it)) {
-            let timeout = match is_hurried && core.peers.is_failing(node) {
-                true => timeout.min(HURRIED_LOOKUP + core.peers.travel_time([node].into_iter())),
-                false => timeout,
+            let travel = core.peers.travel_time([node].into_iter());
+            let timeout = if is_hurried && core.peers.is_failing(node) {
+                timeout.min(HURRIED_LOOKUP + travel)
+            } else if !is_conditional && tried.is_some_and(|tried| tried.contains(&node)) {
+                // The client has left this node, whose disk may hang in reads, too.
+                timeout.min(late_after(core, context, 0) + travel)
+            } else {
+                timeout
             };
-            answers.push(lookup(core, node, frame.clone(), timeout).map(move |it| (node, it)));
+            let answer = lookup(core, node, frame.clone(), is_conditional, timeout);
+            answers.push(answer.map(move |it| (node, it)));
         }
         let Some((node, answer)) = answers.next().await else { break };
         let outcome = answer.as_ref().map(|(reply, _)| (reply.outcome, reply.actor, reply.counter));
@@ -165,15 +174,28 @@ async fn lookup_here(
     }
 }
 
-/// Asks one node. A client waits, so a node that is down or paused counts as unable to answer soon.
+/// Asks one node. A client waits, so a node that is silent or falters gets little time.
 async fn lookup(
     core: &Core,
     node: NodeId,
     frame: Frame,
+    is_conditional: bool,
     timeout: Duration,
 ) -> Result<(FullPutLookupReply, Bytes), PeerError> {
-    let patience = Patience::Suspicious;
-    let answer = core.peers.call_with(node, Class::Foreground, frame, timeout, patience).await?;
+    let call = core.peers.call_with(node, Class::Foreground, frame, timeout, Patience::Suspicious);
+    let travel = core.peers.travel_time([node].into_iter());
+    let until = |least, liveness| async move {
+        tokio::time::sleep(least + travel).await;
+        core.peers.until(node, liveness).await;
+        Err(PeerError::Unreachable("it hardly reacts".into()))
+    };
+    let answer = tokio::select! {
+        biased;
+        answer = call => answer,
+        // An uncertain condition may end as unknown, so it is worth the whole wait.
+        error = until(HURRIED_LOOKUP, Liveness::Silent), if !is_conditional => error,
+        error = until(SILENT_MIN, Liveness::Faltering) => error,
+    }?;
     Ok((answer.message()?, answer.body))
 }
 

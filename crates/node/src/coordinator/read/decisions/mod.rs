@@ -102,9 +102,8 @@ pub(super) trait Facts<Id> {
     fn is_down(&self, home: Id) -> bool;
     /// Whether `node` has answered any request within `time`.
     fn has_answered_within(&self, node: Id, time: Duration) -> bool;
-    /// Sends `home` a probe. Returns whether it has reacted to the previous one. No other method
-    /// sends a message, and a read of healthy home replicas never calls this one.
-    fn probe(&self, home: Id) -> bool;
+    /// Whether `home`, which was asked, does not even react to probes.
+    fn is_silent(&self, home: Id) -> bool;
     /// The usual duration of a read at the slowest home replica, without its distance.
     fn usual_latency(&self) -> Duration;
     /// The further time to allow for the answers of `nodes`, because of their distance.
@@ -400,9 +399,8 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
     /// Asks a further node if an answer is late enough, and plans when to consider the next one.
     fn hedge(&mut self, facts: &impl Facts<Id>) -> Option<Contact<Id>> {
         let Hedging { late, fallbacks_at, .. } = *self.hedging(facts);
-        // This comes first, so that the probes begin even while a home replica is unasked.
-        let is_slow = self.may_use_fallbacks() && self.awaits_slow_home(facts);
         let due_at = if !self.has(Home::Unasked) {
+            let is_slow = self.may_use_fallbacks() && self.awaits_slow_home(facts);
             if is_slow {
                 self.hedging(facts).next_at = facts.now() + LOOK_PERIOD;
                 return None;
@@ -433,18 +431,17 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
         })
     }
 
-    /// Whether a home replica that was asked is merely slow. Probes each one that may be.
+    /// Whether a home replica that was asked is merely slow.
     fn awaits_slow_home(&self, facts: &impl Facts<Id>) -> bool {
         let waited = facts.now() - self.goal.begun;
         let is_slow = |home: &Id| {
             let hangs = waited >= self.goal.hangs_after;
-            let is_gone = hangs || *home != self.goal.me && !facts.probe(*home);
+            let is_gone = hangs || *home != self.goal.me && facts.is_silent(*home);
             let may_be_replaced = is_gone && waited >= FALLBACK_DELAY;
             !may_be_replaced && !self.is_down(facts, *home)
         };
         let homes = self.quorum.outstanding().filter(|contact| contact.node == contact.slot);
-        // Not `any`, so that all of them are probed.
-        homes.map(|contact| contact.node).filter(is_slow).count() > 0
+        homes.map(|contact| &contact.node).any(is_slow)
     }
 
     /// Whether a node that was asked has answered no request at all for a while.

@@ -130,7 +130,7 @@ struct World {
     /// The home replicas whose answers are merged.
     heard: Vec<char>,
     value: Option<u8>,
-    has_probed: Cell<bool>,
+    has_asked_watch: Cell<bool>,
 }
 
 impl Facts<char> for World {
@@ -146,9 +146,9 @@ impl Facts<char> for World {
     fn has_answered_within(&self, node: char, _: Duration) -> bool {
         !matches!(self.case.of(node), Silent | Down)
     }
-    fn probe(&self, home: char) -> bool {
-        self.has_probed.set(true);
-        !matches!(self.case.of(home), Silent | Down)
+    fn is_silent(&self, home: char) -> bool {
+        self.has_asked_watch.set(true);
+        matches!(self.case.of(home), Silent | Down)
     }
     fn usual_latency(&self) -> Duration {
         PROMPT
@@ -295,7 +295,7 @@ impl World {
         let is_done = step == Step::Done;
         if case.me == 'a' && case.count(&[Current]) == 3 {
             let needed = if case.kind == Kind::Conditional { 3 } else { case.r.into() };
-            let is_cheap = self.asked.len() == needed && !self.has_probed.get();
+            let is_cheap = self.asked.len() == needed && !self.has_asked_watch.get();
             self.check(is_done && is_cheap, "a healthy read does more than it must");
         }
         if case.r == 3 {
@@ -386,7 +386,7 @@ fn check(case: Case, begun: Instant) -> usize {
         due: Vec::new(),
         heard: Vec::new(),
         value: None,
-        has_probed: Cell::new(false),
+        has_asked_watch: Cell::new(false),
     };
     world.ask(own);
     while let Some(contact) = read.next_at_start(&world) {
