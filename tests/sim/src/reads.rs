@@ -99,6 +99,8 @@ pub(crate) fn partitions_move_during_reads(seed: u64) -> Result<(), Violation> {
         for key in keys.clone() {
             client.put("b", key, "v").await.expect("no faults");
         }
+        // Otherwise the client would hedge all its gets at the new replica.
+        world.network.cut(world.latest_client_ip(), world.hosts[1].address.ip());
         world.hosts[0].disk.set_reads_wait(Duration::from_secs(6));
         let gets: Vec<_> =
             keys.map(|it| tokio::spawn(client.get("b", it).pr(1).into_future())).collect();

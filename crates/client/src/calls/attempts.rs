@@ -7,7 +7,7 @@
 //! | not done, otherwise | next node | next node | next node, each asked once |
 //! | no answer | next node | next node | give up |
 //! | the node says "unknown" | next node | same node once more, then the next | give up |
-//! | no answer yet, for too long | also the next node | also the next node | wait |
+//! | no answer yet, for [too long](super::waiting) | also the next node | also the next node | wait |
 //!
 //! A put keeps its id in all attempts. Once the outcome of one attempt is unknown, the put stays
 //! unknown until an attempt succeeds: a later refusal says nothing about the earlier attempt. Only
@@ -58,6 +58,17 @@ pub(crate) enum AttemptError {
     Damaged(String),
     /// The node answered with a failure.
     Failure(Failure),
+}
+
+impl AttemptError {
+    /// Whether the attempt has used up its time, or has lost its answer.
+    pub(crate) fn is_timeout(&self) -> bool {
+        matches!(
+            self,
+            AttemptError::NoAnswer(_)
+                | AttemptError::Failure(Failure { code: FailureCode::Timeout, .. })
+        )
+    }
 }
 
 /// The reason, for people.
@@ -130,14 +141,6 @@ pub(crate) const ATTEMPT_LIMIT_MIN: Duration = Duration::from_millis(20);
 /// may need them.
 const ATTEMPT_ROUND_TRIPS: u32 = 6;
 
-/// A request that cannot be repeated gives up on a node after so much silence. Less would turn
-/// each lost datagram into an unknown outcome.
-const SILENCE_MAX: Duration = Duration::from_millis(140);
-
-/// The same for a conditional write, whose retry has to wait for that node once more. The first
-/// check of a node comes later than this, unless the request is large.
-const LEADER_SILENCE_MAX: Duration = Duration::from_millis(50);
-
 /// The shortest time limit that suffices with a node at the distance `farthest`.
 fn sufficient_limit(farthest: Duration) -> Duration {
     ATTEMPT_LIMIT_MIN + farthest * ATTEMPT_ROUND_TRIPS
@@ -189,20 +192,6 @@ impl Attempts {
         match self.policy {
             RetryPolicy::Read | RetryPolicy::Page => self.silent = Some(error),
             _ => self.note_unknown(error),
-        }
-    }
-
-    /// Whether another node may be asked before the present one has failed.
-    pub(crate) fn may_overtake(&self) -> bool {
-        self.policy.only_reads() || self.policy == RetryPolicy::Put
-    }
-
-    /// The silence after which an attempt ends with an unknown outcome, if there is such a limit.
-    pub(crate) fn silence_max(&self) -> Option<Duration> {
-        match self.policy {
-            RetryPolicy::AtMostOnce => Some(SILENCE_MAX),
-            RetryPolicy::Promised => Some(LEADER_SILENCE_MAX),
-            _ => None,
         }
     }
 
@@ -556,7 +545,6 @@ mod tests {
         let mut attempts = Attempts::new(RetryPolicy::Read);
         attempts.overtake(node(1), Duration::from_millis(75));
         assert_eq!(attempts.into_error().outcome(), Outcome::NotDone);
-        assert!(!Attempts::new(RetryPolicy::Once).may_overtake());
     }
 
     #[test]

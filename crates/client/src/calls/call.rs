@@ -1,17 +1,21 @@
 //! Sends one request to one node after the other, until one answers.
 
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::pin;
 use std::time::Duration;
 
-use dynkv_net::{Connection, SilenceWatch};
+use dynkv_net::{Connection, Liveness, LivenessWatch};
 use dynkv_proto::{FailureCode, Frame};
 use dynkv_ring::NodeId;
+use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::calls::attempts::{ATTEMPT_LIMIT_MIN, AttemptError, Attempts, NextStep, RetryPolicy};
-use crate::calls::health::Time;
 use crate::calls::open_attempts::{Ended, OpenAttempts};
-use crate::calls::reaction::reacts;
 use crate::calls::request::{Answer, Routing, Target, Tier};
+use crate::calls::waiting::{
+    Cause, Choice, EARLIER_WAIT_MAX, HEARD_WITHIN, Step, Time, Waiting, compared,
+};
 use crate::inner::Inner;
 use crate::view::ClusterView;
 use crate::{Error, Trace};
@@ -22,20 +26,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A node gets one tenth less time than the client waits, so that its answer arrives in time.
 const ANSWER_SHARE: u32 = 10;
-
-/// A request may take this much longer for each of its bytes.
-const TIME_PER_BYTE: Duration = Duration::from_nanos(500);
-
-/// An answer of at most this age shows that its node is alive.
-const JUST: Duration = Duration::from_millis(40);
-
-/// A conditional write waits this long from its beginning for the answer of a silent node, before
-/// its outcome is unknown.
-const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
-
-/// A leader that has received a conditional write is probed at this interval. Its silence must be
-/// noticed early, because the next leader waits for it, too.
-const LEADER_PROBE_INTERVAL: Duration = Duration::from_millis(40);
 
 /// The end of a call that a node has answered.
 struct Answered {
@@ -62,7 +52,7 @@ struct Call<'a> {
     /// Whether the node of the latest attempt has enough time.
     time: Time,
     /// Watches the node that the request last left because of its silence.
-    left: Option<SilenceWatch>,
+    left: Option<LivenessWatch>,
 }
 
 impl Inner {
@@ -140,7 +130,7 @@ impl Call<'_> {
             }
             pause = (pause * 2).min(PAUSE_MAX);
         }
-        if let Some(answered) = self.await_earlier().await {
+        if let Some(answered) = Box::pin(self.await_earlier()).await {
             return Ok(answered);
         }
         // So short a wait for a connection, a queue or replicas says nothing about the nodes. But
@@ -211,7 +201,7 @@ impl Call<'_> {
     async fn attempt(&mut self, view: &ClusterView, node: NodeId) -> Result<Answered, NextStep> {
         let (inner, routing) = (self.inner, self.routing);
         if let Some(moment) = routing.repeat_after.filter(|_| self.attempts.is_retry())
-            && let Some(ended) = self.pause(moment).await
+            && let Break(ended) = self.meanwhile(sleep_until(moment)).await
         {
             return ended;
         }
@@ -223,7 +213,19 @@ impl Call<'_> {
         let limit = self.attempts.limit(left, farthest);
         self.attempts.note_limit(limit, farthest);
         self.time = Time::of(limit, farthest);
-        let connection = match self.connect(view, node, limit).await {
+        let is_named = matches!(routing.target, Target::Node(_));
+        let needs_live_node = !is_named && self.attempts.needs_live_node(node);
+        let connect = || connect(inner, view, node, routing, limit, needs_live_node);
+        // A quiet node may answer long before another one is connected.
+        let connected = if routing.retry.only_reads() && !self.open.is_empty() {
+            match Box::pin(self.meanwhile(connect())).await {
+                Break(ended) => return ended,
+                Continue(connected) => connected,
+            }
+        } else {
+            connect().await
+        };
+        let connection = match connected {
             Ok(connection) => connection,
             Err(error) => {
                 self.attempts.begin();
@@ -237,118 +239,124 @@ impl Call<'_> {
         self.trace(|trace| {
             trace.asked(node, routing.retry.only_reads(), &inner.reason(view, node, routing));
         });
-        let asked = Asked::new(node, &connection, &frame);
-        self.time = Time::of(limit, farthest + asked.transfer);
+        // A request for one node has no other to go to.
+        let watch = (!is_named).then(|| connection.watch());
+        let mut attempt = Waiting {
+            node,
+            policy: routing.retry,
+            choice: match routing.target {
+                Target::Partition(_) if self.attempts.count() == 1 => Choice::Fastest,
+                Target::Leader(_) => Choice::Leader,
+                _ => Choice::Other,
+            },
+            began_at: self.began_at,
+            sent_at: Instant::now(),
+            bytes: frame.wire_len(),
+            farthest,
+            liveness_before: connection.liveness(),
+            planned: None,
+        };
+        self.time = Time::of(limit, attempt.extra());
         self.open.push(node, inner.ask(connection, node, routing, limit, frame));
-        self.wait(asked).await
+        match watch {
+            Some(watch) => self.wait(&mut attempt, watch).await,
+            None => self.end_of(&attempt).await,
+        }
     }
 
-    /// Waits until `moment`, unless an open attempt ends the call before.
-    async fn pause(&mut self, moment: Instant) -> Option<Result<Answered, NextStep>> {
+    /// Waits for `work`, unless an open attempt ends the call before.
+    async fn meanwhile<T>(
+        &mut self,
+        work: impl Future<Output = T>,
+    ) -> ControlFlow<Result<Answered, NextStep>, T> {
+        let mut work = pin!(work);
         loop {
             tokio::select! {
                 biased;
                 Some(ended) = self.open.next() => {
                     if let outcome @ (Ok(_) | Err(NextStep::GiveUp)) = self.judge(ended) {
-                        return Some(outcome);
+                        return Break(outcome);
                     }
                 }
-                () = sleep_until(moment) => return None,
+                done = &mut work => return Continue(done),
             }
         }
-    }
-
-    /// Connects to a node. If silence would leave the request unknown, it goes only to a node that
-    /// has just reacted, because the node may have failed since its latest answer.
-    async fn connect(
-        &mut self,
-        view: &ClusterView,
-        node: NodeId,
-        limit: Duration,
-    ) -> Result<Connection, AttemptError> {
-        let (inner, routing) = (self.inner, self.routing);
-        let connection = inner.connect(view, node, routing, limit).await?;
-        let is_doubtful = self.attempts.needs_live_node(node)
-            && !matches!(routing.target, Target::Node(_))
-            && !self.has_answered_within(node, JUST);
-        match is_doubtful && !reacts(&connection).await {
-            true => Err(AttemptError::NotSent("it does not react".into())),
-            false => Ok(connection),
-        }
-    }
-
-    fn has_answered_within(&self, node: NodeId, time: Duration) -> bool {
-        self.inner.health.lock().answered_at(node).is_some_and(|at| at.elapsed() < time)
     }
 
     /// Waits until an attempt succeeds, or it is time for the next step: the latest attempt has
     /// failed, or its node takes too long.
-    async fn wait(&mut self, mut asked: Asked) -> Result<Answered, NextStep> {
-        let may_overtake =
-            self.attempts.may_overtake() && !matches!(self.routing.target, Target::Node(_));
-        let silence_max = self.attempts.silence_max();
-        let mut probe_at = Instant::now() + LEADER_PROBE_INTERVAL + asked.transfer;
-        let needs_probe = self.routing.retry == RetryPolicy::Promised;
-        loop {
-            tokio::select! {
+    async fn wait(
+        &mut self,
+        attempt: &mut Waiting,
+        watch: LivenessWatch,
+    ) -> Result<Answered, NextStep> {
+        let inner = self.inner;
+        let node = attempt.node;
+        let mut now = attempt.sent_at;
+        let mut liveness = attempt.liveness_before;
+        let step = loop {
+            let compared = compared(liveness, || inner.pool.has_steady_node());
+            let step = inner.health.lock().decide(attempt, compared, now);
+            let Step::Wait(until) = step else { break step };
+            liveness = tokio::select! {
                 biased;
-                Some(ended) = self.open.next() => {
-                    let is_overtaken = ended.is_overtaken;
-                    match self.judge(ended) {
-                        // The latest attempt may still succeed.
-                        Err(step) if is_overtaken && step != NextStep::GiveUp => {}
-                        outcome => return outcome,
-                    }
+                outcome = self.end_of(attempt) => return outcome,
+                Some(()) = OptionFuture::from(until.map(sleep_until)) => watch.liveness(),
+                changed = watch.until(|it| it != liveness) => changed,
+            };
+            now = Instant::now();
+        };
+        let waited = now - attempt.sent_at;
+        if step != Step::Hedge(Cause::Quiet) {
+            inner.redirects.lock().failed(node);
+        }
+        if step == Step::Abandon {
+            self.left = Some(watch);
+            let error = AttemptError::NoAnswer(format!("no answer for {} ms", waited.as_millis()));
+            self.trace(|trace| trace.failed(node, &error));
+            return Err(self.attempts.record(node, error));
+        }
+        tracing::debug!(%node, ?waited, ?step, "another node is asked as well");
+        self.trace(|trace| trace.overtaken(node, waited));
+        self.attempts.overtake(node, waited);
+        Err(NextStep::NextNode)
+    }
+
+    /// Waits until the latest attempt ends, or an earlier one ends the call.
+    async fn end_of(&mut self, latest: &Waiting) -> Result<Answered, NextStep> {
+        while let Some(ended) = self.open.next().await {
+            if !ended.is_overtaken {
+                if ended.result.as_ref().is_err_and(AttemptError::is_timeout) {
+                    self.inner.health.lock().doubts.timed_out(latest, Instant::now());
                 }
-                // In a block, so that other requests make no timer.
-                () = async { sleep_until(probe_at).await }, if needs_probe => {
-                    probe_at = Instant::now() + LEADER_PROBE_INTERVAL;
-                    if !asked.watch.is_silent() {
-                        asked.watch.probe();
-                    }
-                }
-                is_silent = asked.watch.check(), if may_overtake || silence_max.is_some() => {
-                    let waited = asked.watch.elapsed();
-                    if let Some(silence_max) = silence_max {
-                        // A probe waits long at a busy node, which still answers other requests.
-                        if !is_silent || self.has_answered_within(asked.node, silence_max) {
-                            asked.watch.probe();
-                        } else if waited >= silence_max + asked.transfer {
-                            let silence = format!("no answer for {} ms", waited.as_millis());
-                            self.left = Some(asked.watch);
-                            return Err(self.failed(asked.node, AttemptError::NoAnswer(silence)));
-                        }
-                        continue;
-                    }
-                    let may_overtake = || {
-                        let extra = asked.transfer + self.inner.pool.farthest();
-                        self.inner.health.lock().may_overtake(asked.node, waited, extra)
-                    };
-                    if is_silent || may_overtake() {
-                        tracing::debug!(node = %asked.node, ?waited, "another node is asked as well");
-                        self.inner.note_problem(asked.node, Time::Enough);
-                        self.trace(|trace| trace.overtaken(asked.node, waited));
-                        self.attempts.overtake(asked.node, waited);
-                        return Err(NextStep::NextNode);
-                    }
-                }
+                return self.judge(ended);
+            }
+            if let outcome @ (Ok(_) | Err(NextStep::GiveUp)) = self.judge(ended) {
+                return outcome;
             }
         }
+        Err(NextStep::NextNode)
     }
 
     /// Waits for earlier attempts of a conditional write, if only they keep its outcome unknown.
     /// Their node may have been slow. One that is still silent gets little time.
     async fn await_earlier(&mut self) -> Option<Answered> {
-        let mut until = self.began_at + EARLIER_WAIT_MAX;
+        let left = self.left.take();
+        let least = self.began_at + EARLIER_WAIT_MAX;
+        let mut given_up = pin!(timeout_at(self.routing.deadline, async {
+            sleep_until(least).await;
+            if let Some(left) = left {
+                left.until(|liveness| liveness >= Liveness::Faltering).await;
+            }
+        }));
         while self.attempts.depends_on_earlier() {
-            match timeout_at(until.min(self.routing.deadline), self.open.next()).await {
-                Ok(ended) => {
-                    if let Ok(answered) = self.judge(ended?) {
-                        return Some(answered);
-                    }
-                }
-                Err(_) if self.left.take()?.is_silent() => break,
-                Err(_) => until = self.routing.deadline,
+            let ended = tokio::select! {
+                biased;
+                ended = self.open.next() => ended?,
+                _ = &mut given_up => break,
+            };
+            if let Ok(answered) = self.judge(ended) {
+                return Some(answered);
             }
         }
         None
@@ -386,20 +394,36 @@ impl Call<'_> {
     }
 }
 
-/// The latest attempt of a request.
-struct Asked {
+/// Connects to a node. A request that `needs_live_node` would be unknown after a silence, so it
+/// goes only to a node that has just reacted, and waits while that node is quiet.
+async fn connect(
+    inner: &Inner,
+    view: &ClusterView,
     node: NodeId,
-    watch: SilenceWatch,
-    /// The extra time for the length of the request.
-    transfer: Duration,
+    routing: &Routing,
+    limit: Duration,
+    needs_live_node: bool,
+) -> Result<Connection, AttemptError> {
+    let connection = inner.connect(view, node, routing, limit).await?;
+    // Boxed, so that the future of a get or a put stays small.
+    if needs_live_node && !Box::pin(is_live(inner, node, &connection, routing.deadline)).await {
+        return Err(AttemptError::NotSent("it does not react".into()));
+    }
+    Ok(connection)
 }
 
-impl Asked {
-    /// To be called before the request is sent.
-    fn new(node: NodeId, connection: &Connection, frame: &Frame) -> Asked {
-        let bytes = u32::try_from(frame.wire_len()).unwrap_or(u32::MAX);
-        Asked { node, watch: SilenceWatch::new(connection), transfer: TIME_PER_BYTE * bytes }
+async fn is_live(inner: &Inner, node: NodeId, connection: &Connection, deadline: Instant) -> bool {
+    let watch = connection.watch();
+    let compared = |liveness| compared(liveness, || inner.pool.has_steady_node());
+    let answered_at = inner.health.lock().answered_at(node);
+    if compared(watch.liveness()) != Liveness::Quiet
+        && answered_at.is_none_or(|at| at.elapsed() >= HEARD_WITHIN)
+        && !connection.reacts().await
+    {
+        return false;
     }
+    let settled = timeout_at(deadline, watch.until(|it| compared(it) != Liveness::Quiet)).await;
+    settled.is_ok_and(|liveness| compared(liveness) == Liveness::Steady)
 }
 
 /// A duration in milliseconds for the wire. At least 1, because 0 would leave the node no time.

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dynkv_net::FAR;
+use dynkv_net::{FAR, Liveness};
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
+
+use crate::calls::waiting::{Cause, Doubts, Facts, Step, Time, Waiting, Work};
 
 /// The age at which a latency counts as stale. The node is then measured again, because it may have
 /// become faster.
@@ -31,40 +33,29 @@ const DIRECT_FACTOR: u32 = 4;
 /// it, which the client's latest writes may not have reached yet.
 const FARTHER_COST: Duration = Duration::from_millis(300);
 
-/// A request goes to another node as well if the first one is slow: if it takes longer than this
-/// multiple of its usual latency, and than the minimum.
-const SLOW_FACTOR: u32 = 8;
-const SLOW_MIN: Duration = Duration::from_millis(100);
-
-/// How many requests may go to another node because the first one is slow, in percent of the
-/// answers, and how many a client saves up. So lasting clients never multiply the load of a cluster
-/// that is overloaded. A new client starts with all: its first requests may meet one sick node.
-const EXTRA_PERCENT: u32 = 10;
-const EXTRA_MAX: u32 = 20;
+/// A quiet node counts as this much slower. It may be back before a far one could answer.
+const QUIET_COST: Duration = Duration::from_millis(200);
 
 /// Whether the client is connected to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reach {
     /// Connected.
     Up,
+    /// Connected, but [quiet](Liveness::Quiet).
+    Quiet,
     /// Not connected yet, or no longer.
     Unknown,
-    /// The latest attempt to connect failed.
+    /// The latest attempt to connect failed, or the node is silent or falters.
     Down,
 }
 
-/// The time that an attempt leaves its node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Time {
-    Enough,
-    /// Its caller gives up before the node counts as slow, so a healthy node can fail, too.
-    TooLittle,
-}
-
-impl Time {
-    /// The attempt may take `extra` longer than usual, because of its length and of far replicas.
-    pub(crate) fn of(limit: Duration, extra: Duration) -> Time {
-        if limit < SLOW_MIN + extra { Time::TooLittle } else { Time::Enough }
+impl From<Liveness> for Reach {
+    fn from(liveness: Liveness) -> Reach {
+        match liveness {
+            Liveness::Steady => Reach::Up,
+            Liveness::Quiet => Reach::Quiet,
+            _ => Reach::Down,
+        }
     }
 }
 
@@ -96,8 +87,6 @@ struct NodeHealth {
     measured_at: Option<Instant>,
     /// When the node was last ranked first so that it is measured again.
     tried_at: Option<Instant>,
-    /// When it was last probed because of a failure with too little time.
-    probed_at: Option<Instant>,
     /// For all failures, and for those with enough time. Only these move a leader.
     penalty: Penalty,
     penalty_as_leader: Penalty,
@@ -123,27 +112,24 @@ impl NodeHealth {
 }
 
 /// The latencies and failures of all nodes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Health {
     nodes: BTreeMap<NodeId, NodeHealth>,
-    /// The requests that may go to another node because the first one is slow, in percent of one.
-    extra_percent: u32,
+    pub(crate) doubts: Doubts,
     /// How often a leader was left.
     pub(crate) leaders_left: u64,
 }
 
-impl Default for Health {
-    fn default() -> Health {
-        Health { nodes: BTreeMap::new(), extra_percent: 100 * EXTRA_MAX, leaders_left: 0 }
-    }
-}
-
 impl Health {
     /// Records that `node` answered after `latency`.
-    pub(crate) fn answered(&mut self, node: NodeId, latency: Duration, now: Instant) {
-        self.extra_percent = (self.extra_percent + EXTRA_PERCENT).min(100 * EXTRA_MAX);
+    pub(crate) fn answered(&mut self, node: NodeId, work: Work, latency: Duration, now: Instant) {
+        self.doubts.answered(node, work, now.checked_sub(latency).unwrap_or(now));
+        let has_recovered = !self.doubts.doubts_writes(node, now);
         let node = self.nodes.entry(node).or_default();
-        (node.penalty, node.penalty_as_leader) = Default::default();
+        if has_recovered {
+            node.penalty = Penalty::default();
+            node.penalty_as_leader = Penalty::default();
+        }
         let age = node.measured_at.map(|at| now.saturating_duration_since(at));
         if age.is_some_and(|age| age < SAMPLE_PERIOD) {
             return;
@@ -168,19 +154,31 @@ impl Health {
         }
     }
 
-    /// Whether a probe of `node` is due. It then counts as begun.
-    pub(crate) fn begins_probe(&mut self, node: NodeId, now: Instant) -> bool {
-        let probed_at = &mut self.nodes.entry(node).or_default().probed_at;
-        let is_due = probed_at.is_none_or(|at| now.saturating_duration_since(at) >= SLOW_MIN);
-        if is_due {
-            *probed_at = Some(now);
+    /// The next step of an attempt whose node has this liveness.
+    pub(crate) fn decide(
+        &mut self,
+        attempt: &mut Waiting,
+        liveness: Liveness,
+        now: Instant,
+    ) -> Step {
+        let usual = self.latency(attempt.node).unwrap_or_default();
+        let step = attempt.next(&mut self.doubts, Facts { now, liveness, usual });
+        match step {
+            Step::Wait(_) | Step::Hedge(Cause::Quiet) => {}
+            Step::Hedge(Cause::Overdue) => {
+                self.nodes.entry(attempt.node).or_default().penalty.raise(now);
+            }
+            Step::Hedge(Cause::Failed) | Step::Abandon => {
+                self.failed(attempt.node, Time::Enough, now);
+            }
         }
-        is_due
+        step
     }
 
-    /// Whether `node` has not failed recently, except for lack of time.
+    /// Whether `node` is no stuck leader, and has not failed recently except for lack of time.
     pub(crate) fn may_lead(&self, node: NodeId, now: Instant) -> bool {
         self.nodes.get(&node).is_none_or(|node| node.penalty_as_leader.left(now) < PENALTY_MIN)
+            && !self.doubts.is_stuck_leader(node, now)
     }
 
     /// Moves the sick ones of these home replicas to the end, and keeps the order of the others.
@@ -191,17 +189,6 @@ impl Health {
         let was_left = &mut self.nodes.entry(first).or_default().is_left;
         self.leaders_left += u64::from(is_left && !*was_left);
         *was_left = is_left;
-    }
-
-    /// Whether a request that `node` has not answered for `waited` may go to another node as well.
-    /// It may take `extra` longer than usual, because of its length and of far replicas.
-    pub(crate) fn may_overtake(&mut self, node: NodeId, waited: Duration, extra: Duration) -> bool {
-        let usual = self.nodes.get(&node).map_or(Duration::ZERO, |node| node.latency);
-        if waited < (usual * SLOW_FACTOR).max(SLOW_MIN) + extra || self.extra_percent < 100 {
-            return false;
-        }
-        self.extra_percent -= 100;
-        true
     }
 
     /// The usual latency of a node, if it has answered before.
@@ -223,9 +210,9 @@ impl Health {
     /// Sorts `candidates`, best first: connected nodes before the others, then by latency,
     /// penalty and distance.
     ///
-    /// `preferred` comes first, unless it is down or has failed recently. Without a preferred node,
-    /// a node with a stale latency occasionally comes first, to be measured again, unless another
-    /// node is nearer.
+    /// `preferred` comes first, unless it is quiet or down, or has failed recently. Without a
+    /// preferred node, a node with a stale latency occasionally comes first, to be measured again,
+    /// unless another node is nearer.
     pub(crate) fn rank(
         &mut self,
         candidates: &mut [(NodeId, Reach)],
@@ -235,19 +222,29 @@ impl Health {
     ) {
         let well = candidates
             .iter()
-            .filter(|(id, reach)| *reach == Reach::Up && !self.is_suspect(*id, now));
+            .filter(|(id, reach)| *reach <= Reach::Quiet && !self.is_suspect(*id, now));
         let farther = match candidates.iter().all(|(id, _)| distance(*id).is_zero()) {
             true => FAR,
             false => FAR + well.map(|(id, _)| distance(*id)).min().unwrap_or_default(),
         };
-        let cost = |id: NodeId| {
-            let cost = self.nodes.get(&id).map_or(Duration::ZERO, |node| node.cost(now));
+        // Usually no latency is stale, which saves a second search for each node.
+        let mut fresh = 0;
+        let stale_until = now.checked_sub(STALE);
+        let mut cost = |id: NodeId| {
+            let node = self.nodes.get(&id);
+            fresh += usize::from(node.is_some_and(|node| node.measured_at > stale_until));
+            let cost = node.map_or(Duration::ZERO, |node| node.cost(now));
             let distance = distance(id);
             if distance < farther { cost } else { cost.max(distance) + FARTHER_COST }
         };
-        candidates.sort_by_cached_key(|&(id, reach)| (reach, cost(id)));
+        candidates.sort_by_cached_key(|&(id, reach)| match reach {
+            Reach::Quiet => (Reach::Up, cost(id) + QUIET_COST),
+            _ => (reach, cost(id)),
+        });
         let preferred = preferred.filter(|&id| !self.is_suspect(id, now)).and_then(|id| {
-            candidates.iter().position(|&(other, reach)| other == id && reach != Reach::Down)
+            candidates.iter().position(|&(other, reach)| {
+                other == id && matches!(reach, Reach::Up | Reach::Unknown)
+            })
         });
         if let Some(at) = preferred {
             candidates[..=at].rotate_right(1);
@@ -258,7 +255,9 @@ impl Health {
                 && self.nodes.get(&id).is_none_or(|node| node.is_stale(now))
                 && distance(id) < farther
         };
-        if let Some(at) = candidates.iter().position(needs_trial) {
+        if fresh < candidates.len()
+            && let Some(at) = candidates.iter().position(needs_trial)
+        {
             self.nodes.entry(candidates[at].0).or_default().tried_at = Some(now);
             candidates[..=at].rotate_right(1);
         }
@@ -270,6 +269,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::calls::{attempts::RetryPolicy, specification::attempt, waiting::Choice};
 
     fn node(n: usize) -> NodeId {
         format!("n{n}").parse().unwrap()
@@ -289,7 +289,7 @@ mod tests {
     fn measured(now: Instant) -> Health {
         let mut health = Health::default();
         for (n, latency) in [(1, ms(30)), (2, ms(20)), (3, ms(10))] {
-            health.answered(node(n), latency, now);
+            health.answered(node(n), Work::Read, latency, now);
         }
         health
     }
@@ -300,7 +300,7 @@ mod tests {
         let mut health = measured(now);
         health.set_direct(node(1));
         assert_eq!(order(&mut health, None, now), [node(1), node(3), node(2)]);
-        health.answered(node(1), ms(500), now + SAMPLE_PERIOD);
+        health.answered(node(1), Work::Read, ms(500), now + SAMPLE_PERIOD);
         assert_eq!(order(&mut health, None, now), [node(3), node(2), node(1)]);
         let mut health = measured(now);
         health.set_direct(node(1));
@@ -343,7 +343,7 @@ mod tests {
             nodes[0].0
         };
         let mut health = Health::default();
-        health.answered(node(1), ms(250), now);
+        health.answered(node(1), Work::Read, ms(250), now);
         assert_eq!(first(&mut health), node(1));
         health.failed(node(1), Time::Enough, now);
         assert_eq!(first(&mut health), node(2));
@@ -355,9 +355,9 @@ mod tests {
         let mut health = measured(now);
         let later = now + SAMPLE_PERIOD;
         // They count as one answer: (7 * 10 + 80) / 8 = 18.75
-        (0..9).for_each(|_| health.answered(node(3), ms(80), later));
+        (0..9).for_each(|_| health.answered(node(3), Work::Read, ms(80), later));
         assert_eq!(order(&mut health, None, now)[0], node(3));
-        health.answered(node(3), ms(80), later + SAMPLE_PERIOD);
+        health.answered(node(3), Work::Read, ms(80), later + SAMPLE_PERIOD);
         assert_eq!(order(&mut health, None, now)[0], node(2));
     }
 
@@ -370,8 +370,8 @@ mod tests {
         // The penalty of n3 decays below the latencies of n1 and n2, which must not become stale.
         for _ in 0..20 {
             now += ms(1000);
-            health.answered(node(1), ms(30), now);
-            health.answered(node(2), ms(20), now);
+            health.answered(node(1), Work::Read, ms(30), now);
+            health.answered(node(2), Work::Read, ms(20), now);
         }
         assert_eq!(order(&mut health, None, now)[0], node(3));
     }
@@ -391,33 +391,41 @@ mod tests {
     fn slow_node_is_overtaken_within_budget() {
         let now = Instant::now();
         let mut health = Health::default();
-        let may = |health: &mut Health, waited, extra| health.may_overtake(node(1), waited, extra);
-        (0..EXTRA_MAX).for_each(|_| assert!(may(&mut health, SLOW_MIN, ms(0))));
+        let sent_at = now + ms(200_000);
+        let may = |health: &mut Health, waited, farthest| {
+            let mut attempt = Waiting {
+                farthest,
+                ..attempt(node(1), RetryPolicy::Read, Choice::Fastest, sent_at)
+            };
+            let step = health.decide(&mut attempt, Liveness::Steady, sent_at + waited);
+            step == Step::Hedge(Cause::Overdue)
+        };
+        (0..20).for_each(|_| assert!(may(&mut health, ms(100), ms(0))));
         assert!(!may(&mut health, ms(9000), ms(0)), "the allowance of a new client is used up");
-        (0..50).for_each(|_| health.answered(node(1), ms(20), now));
+        (0..50).for_each(|_| health.answered(node(1), Work::Read, ms(20), now));
         assert!(!may(&mut health, ms(159), ms(0)));
         assert!(!may(&mut health, ms(160), ms(1)));
         (0..5).for_each(|_| assert!(may(&mut health, ms(160), ms(0))));
         assert!(!may(&mut health, ms(9000), ms(0)));
-        (0..10_000).for_each(|n| health.answered(node(1), ms(1), now + n * SAMPLE_PERIOD));
-        assert!(!may(&mut health, SLOW_MIN - ms(1), ms(0)));
-        let extra = (0..100).filter(|_| may(&mut health, SLOW_MIN, ms(0))).count();
-        assert_eq!(extra, EXTRA_MAX as usize);
+        (0..10_000)
+            .for_each(|n| health.answered(node(1), Work::Read, ms(1), now + n * SAMPLE_PERIOD));
+        assert!(!may(&mut health, ms(99), ms(0)));
+        assert_eq!((0..100).filter(|_| may(&mut health, ms(100), ms(0))).count(), 20);
     }
 
     #[test]
     fn slow_node_is_measured_again_occasionally() {
         let mut now = Instant::now();
         let mut health = measured(now);
-        health.answered(node(1), ms(9000), now);
+        health.answered(node(1), Work::Read, ms(9000), now);
         now += STALE;
-        health.answered(node(2), ms(20), now);
-        health.answered(node(3), ms(10), now);
+        health.answered(node(2), Work::Read, ms(20), now);
+        health.answered(node(3), Work::Read, ms(10), now);
         assert_eq!(order(&mut health, None, now)[0], node(1));
         // No second request measures n1 before the first one has its answer.
         assert_eq!(order(&mut health, None, now)[0], node(3));
         assert_eq!(order(&mut health, None, now + TRIAL_PAUSE)[0], node(1));
-        health.answered(node(1), ms(5), now + TRIAL_PAUSE);
+        health.answered(node(1), Work::Read, ms(5), now + TRIAL_PAUSE);
         assert_eq!(order(&mut health, None, now + TRIAL_PAUSE)[0], node(1));
     }
 

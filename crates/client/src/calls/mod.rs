@@ -6,9 +6,11 @@ pub(crate) mod health;
 pub(crate) mod hosts;
 pub(crate) mod open_attempts;
 pub(crate) mod pool;
-pub(crate) mod reaction;
 pub(crate) mod redirects;
 mod refresh;
 pub(crate) mod request;
 mod scope;
+#[cfg(test)]
+mod specification;
 pub(crate) mod trace;
+mod waiting;

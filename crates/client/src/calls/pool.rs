@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dynkv_net::{ConnectError, Connection, Endpoint, Expect, PeerName, Refusal};
+use dynkv_net::{ConnectError, Connection, Endpoint, Expect, Liveness, PeerName, Refusal};
 use dynkv_ring::{FoundingId, NodeId};
 use futures_util::FutureExt;
 use futures_util::future::Shared;
@@ -15,7 +15,6 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
 use crate::calls::health::Reach;
-use crate::calls::reaction::reacts;
 
 /// The pause after a failed attempt to connect. It doubles with each failure, up to the maximum.
 const BACKOFF_FIRST: Duration = Duration::from_millis(100);
@@ -157,10 +156,17 @@ impl Pool {
 
     pub(crate) fn reach(&self, node: NodeId) -> Reach {
         match self.links().get(&node) {
-            Some(Link::Up(connection)) if !connection.is_closed() => Reach::Up,
+            Some(Link::Up(connection)) if !connection.is_closed() => connection.liveness().into(),
             Some(Link::Down { .. } | Link::Connecting { failures: 1.., .. }) => Reach::Down,
             _ => Reach::Unknown,
         }
+    }
+
+    /// Whether any connected node is steady.
+    pub(crate) fn has_steady_node(&self) -> bool {
+        let is_steady =
+            |link: &Link| matches!(link, Link::Up(it) if it.liveness() == Liveness::Steady);
+        self.links().values().any(is_steady)
     }
 
     /// The distance of `node`; zero if it is near or not connected.
@@ -186,7 +192,7 @@ impl Pool {
     pub(crate) fn probe_far_nodes(&self) {
         for (connection, _) in self.links().values().filter_map(Link::far) {
             let connection = connection.clone();
-            self.runtime.spawn(async move { reacts(&connection).await });
+            self.runtime.spawn(async move { connection.reacts().await });
         }
     }
 

@@ -10,8 +10,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout, t
 
 use crate::Error;
 use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
-use crate::calls::health::Time;
 use crate::calls::request::{Routing, Target, Tier, read_reply};
+use crate::calls::waiting::Time;
 use crate::inner::Inner;
 
 /// The time that the first node may take to send its view. Each further one has twice as long, up
@@ -63,6 +63,11 @@ impl Inner {
         first: Option<NodeId>,
         deadline: Instant,
     ) -> Result<(), Error> {
+        // Boxed, so that the future of each get and put stays small.
+        Box::pin(self.ask_for_view(first, deadline)).await
+    }
+
+    async fn ask_for_view(&self, first: Option<NodeId>, deadline: Instant) -> Result<(), Error> {
         let before = self.refreshed.load(Ordering::Acquire);
         let expired = || {
             Error::refused(

@@ -12,10 +12,10 @@ use dynkv_ring::{NodeId, PartitionId, Status};
 use tokio::time::Instant;
 
 use crate::calls::attempts::{AttemptError, RetryPolicy};
-use crate::calls::health::{Reach, Time};
+use crate::calls::health::Reach;
 use crate::calls::hosts;
-use crate::calls::reaction::reacts;
 use crate::calls::redirects::Routes;
+use crate::calls::waiting::{Time, Work};
 use crate::inner::Inner;
 use crate::view::ClusterView;
 use crate::{Error, Trace};
@@ -267,7 +267,7 @@ impl Inner {
         }
         let now = Instant::now();
         let mut health = self.health.lock();
-        health.answered(node, now - asked_at, now);
+        health.answered(node, Work::of(routing.retry), now - asked_at, now);
         if connection.is_direct() {
             health.set_direct(node);
         }
@@ -322,35 +322,20 @@ impl Inner {
             AttemptError::Damaged(_) => self.note_problem(node, Time::Enough),
             AttemptError::Failure(failure) => match failure.code {
                 Late => self.doubt_time(),
-                NotServing | Storage => self.note_problem(node, Time::Enough),
+                NotServing => self.note_problem(node, Time::Enough),
+                Storage => {
+                    self.health.lock().doubts.disk_failed(node, Instant::now());
+                    self.note_problem(node, Time::Enough);
+                }
                 Quorum | Timeout | Overloaded | NoAnswer => self.note_problem(node, time),
                 _ => {}
             },
         }
     }
 
-    /// A node that had too little time stays a leader, unless a probe then finds it silent.
-    pub(crate) fn note_problem(&self, node: NodeId, time: Time) {
-        let now = Instant::now();
-        self.health.lock().failed(node, time, now);
+    fn note_problem(&self, node: NodeId, time: Time) {
+        self.health.lock().failed(node, time, Instant::now());
         self.redirects.lock().failed(node);
-        if time == Time::TooLittle
-            && self.health.lock().begins_probe(node, now)
-            && let Some(inner) = self.weak_self.upgrade()
-        {
-            self.pool.runtime().spawn(async move { inner.probe(node).await });
-        }
-    }
-
-    /// A node to which no connection succeeds counts as down anyway.
-    async fn probe(&self, node: NodeId) {
-        let view = self.view();
-        let address = view.node(&node).map(|info| info.address.as_str());
-        if let Ok(connection) = self.pool.connection(node, address, CONNECT_PATIENCE).await
-            && !reacts(&connection).await
-        {
-            self.health.lock().failed(node, Time::Enough, Instant::now());
-        }
     }
 }
 

@@ -57,7 +57,7 @@ fn backup_doubts_a_lost_disk_that_was_alone_in_its_region() {
 #[test]
 fn restart_waits_for_a_new_disk() {
     let case = Case::new(3_352_374_400, Layout::Refilling, Quorum::None, &[1]);
-    let answers = [3709, 5900].map(|cut_at_ms| {
+    let answers = [3709, 5900, 6200].map(|cut_at_ms| {
         let findings = Case { cut_at_ms, ..case.clone() }.run();
         assert_eq!(findings.wrong, [""; 0]);
         findings.answers.into_iter().find(|it| it.starts_with("restart ")).unwrap()
