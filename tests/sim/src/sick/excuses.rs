@@ -16,6 +16,9 @@ pub(super) fn excuse(
         (_, Quorum::Local | Quorum::Remote, _) if !layout.has_regions() => {
             "`local` and `remote` need regions"
         }
+        (.., Crowd) if layout.has_regions() || fault == Fault::ReadsSlow => {
+            "far nodes and slow disks add to the time of a failover"
+        }
         (Layout::Large, _, Join) => "a join would change the keepers that `garbage` relies on",
         (Layout::Large, ..) => return None,
         (.., Garbage) => "in a small cluster, the sick member keeps every partition",

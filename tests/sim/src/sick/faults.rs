@@ -16,6 +16,9 @@ const HOUR_MS: i64 = 3_600_000;
 /// A restarting node is down for the first time, and then runs for the second.
 pub(super) const RESTARTS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 
+/// A starved node is stopped for the first time, and then runs for the second.
+const STARVES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(2));
+
 /// The duration of a slow read.
 const SLOW_READ: Duration = Duration::from_millis(200);
 
@@ -54,6 +57,8 @@ pub enum Fault {
     EmptyDisk,
     /// It is killed and started every few seconds.
     Restarting,
+    /// Its process runs for 2 ms in every 52.
+    Starved,
 }
 
 /// Where the sick member is.
@@ -97,6 +102,7 @@ impl Layout {
         match self {
             Layout::Region => matches!(fault, Fault::CutOff | Fault::Restarting),
             Layout::Large => matches!(fault, Fault::Killed | Fault::Paused | Fault::EmptyDisk),
+            Layout::Near | Layout::Far => fault != Fault::Starved,
             _ => true,
         }
     }
@@ -121,6 +127,12 @@ impl Fault {
     /// Begins the fault, and keeps it going. Never returns.
     pub(super) async fn last(self, world: &mut World, parties: &Parties) {
         parties.sick.iter().for_each(|node| self.begin(world, *node, parties));
+        if self == Fault::Starved {
+            for (time, is_paused) in [(STARVES.0, false), (STARVES.1, true)].into_iter().cycle() {
+                sleep(time).await;
+                parties.sick.iter().for_each(|node| world.set_paused(*node, is_paused));
+            }
+        }
         if self != Fault::Restarting {
             return std::future::pending().await;
         }
@@ -161,7 +173,7 @@ impl Fault {
         };
         match self {
             Fault::Killed | Fault::Restarting => world.kill(node),
-            Fault::Paused => world.set_paused(node, true),
+            Fault::Paused | Fault::Starved => world.set_paused(node, true),
             Fault::CutOff => cut(&all, true, true),
             Fault::CutFromNodes => cut(&peers, true, true),
             Fault::CutFromOne => cut(&peers[..1], true, true),

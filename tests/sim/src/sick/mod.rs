@@ -3,6 +3,7 @@
 //! The result is a table. Each row is one simulated cluster with one [`Fault`]. In it, all
 //! [`Operation`]s repeat side by side, from shortly before the fault until long into it.
 
+mod crowd;
 mod excuses;
 mod faults;
 mod operator;

@@ -184,6 +184,8 @@ impl Probe {
         let period = RESTARTS.0 + RESTARTS.1;
         let restarts = match self.row.fault {
             Fault::Restarting => self.onset.elapsed().div_duration_f64(period) as u32,
+            // It stops again and again.
+            Fault::Starved => return true,
             _ => 0,
         };
         (sent - UNNOTICED..=Instant::now()).contains(&(self.onset + period * restarts))

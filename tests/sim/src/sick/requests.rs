@@ -157,7 +157,7 @@ pub(super) async fn condition(probe: &Probe) -> Judged {
 }
 
 /// Whether a change that may have been sent without an id was certainly done.
-async fn changed<T>(
+pub(super) async fn changed<T>(
     probe: &Probe,
     change: impl IntoFuture<Output = Result<T, Error>>,
 ) -> Judged<bool> {

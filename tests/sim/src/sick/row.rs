@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     Cell, Fault, Layout,
+    crowd::crowd,
     excuses::{excuse, slowness},
     faults::Parties,
     operator::{self, Site},
@@ -97,6 +98,8 @@ pub enum Operation {
     Space,
     /// Tombstones go from the partitions of which the sick member is no keeper.
     Garbage,
+    /// One client sends 2,000 gets and writes a second. It has a cluster of its own.
+    Crowd,
 }
 
 impl Operation {
@@ -129,6 +132,7 @@ impl Operation {
             Operation::Join => operator::join(probe, site).await,
             Operation::Space => operator::space(probe, site).await,
             Operation::Garbage => operator::garbage(probe, site).await,
+            Operation::Crowd => crowd(probe).await,
         }
     }
 }
@@ -154,6 +158,12 @@ impl Row {
 
     /// Judges the operations side by side.
     pub fn run(self, operations: &[Operation]) -> Vec<Cell> {
+        // Its many keys would slow down the listings and moves of the other columns.
+        if let [others @ .., Operation::Crowd] = operations
+            && !others.is_empty()
+        {
+            return [self.run(others), self.run(&[Operation::Crowd])].concat();
+        }
         let skipped = operations.iter().map(|it| excuse(self, *it).map(Cell::Skipped));
         skipped.collect::<Option<_>>().unwrap_or_else(|| simulate(self.judge(operations)))
     }
