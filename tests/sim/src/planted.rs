@@ -285,7 +285,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::FutureKeyUnread => Some(crate::data::key_of_the_future_keeps_its_last_put),
         Bug::TimeStaysAhead => Some(crate::data::corrected_clock_leaves_the_future),
         Bug::NameOutbids => Some(crate::data::ballots_have_the_same_time),
-        Bug::OvertakenLeaderWaits => Some(crate::data::rivals_race_beside_a_hanging_disk),
+        Bug::OvertakenLeaderWaits => Some(crate::data::leaders_overtake_each_other),
         Bug::BallotOfOwnClock => Some(crate::data::promise_is_lost_between_ballots),
         Bug::ExpiredDroppedUnread => Some(crate::data::writes_follow_missed_touches),
         Bug::ForwardedAfterRetry => Some(crate::data::asked_node_forwards_nothing),

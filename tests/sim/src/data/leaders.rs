@@ -236,7 +236,7 @@ pub fn leader_is_nearly_full(seed: u64) -> Result<(), Violation> {
 }
 
 /// The disk of the first home replica has just begun to hang, so it still gives promises. Pairs of
-/// clients race for new keys at the two other replicas, which overtake each other.
+/// clients race for new keys at the two other replicas.
 ///
 /// # Errors
 /// A race has not exactly one winner, or a client has waited for the hanging disk.

@@ -73,8 +73,8 @@ pub use self::{
     rivals::{
         asked_node_forwards_nothing, failed_condition_stays_certain,
         first_home_leads_without_promises, forwarded_write_stays_unknown, full_leader_deletes,
-        overtaken_leader_continues, refused_write_stays_refused, retry_needs_only_possible_writers,
-        write_outlasts_the_enabling_of_promises,
+        leaders_overtake_each_other, overtaken_leader_continues, refused_write_stays_refused,
+        retry_needs_only_possible_writers, write_outlasts_the_enabling_of_promises,
     },
     sizes::{quota_refuses_only_growth, sizes_outlast_faults},
     tallies::{

@@ -11,7 +11,7 @@ use dynkv_proto::{
 };
 use dynkv_ring::NodeId;
 use futures_util::future::{join, join_all};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{
     buckets::Bucket,
@@ -215,9 +215,13 @@ impl Wire {
     async fn to(world: &mut World, is_home: bool) -> Wire {
         world.create_cluster(8, 3, 0).await;
         sleep(5 * SECOND).await;
-        let (homes, endpoint) = (homes(world, Bucket::Plain, "k"), world.non_member());
+        let homes = homes(world, Bucket::Plain, "k");
         let other = (0..4).find(|host| !homes.contains(host)).expect("three of four");
-        let host = if is_home { homes[0] } else { other };
+        Wire::at(world, if is_home { homes[0] } else { other }).await
+    }
+
+    async fn at(world: &mut World, host: usize) -> Wire {
+        let endpoint = world.non_member();
         let Host { id: node, address, .. } = world.hosts[host];
         let connection = endpoint.connect(address, Expect::Node(node)).await.expect("it listens");
         Wire { connection, node, _endpoint: endpoint }
@@ -231,9 +235,13 @@ impl Wire {
 
     /// Sends one attempt to put the key if it is absent.
     async fn claims(&self, put_id: u128, attempt: u32) -> bool {
+        self.claims_key("k".into(), put_id, attempt).await
+    }
+
+    async fn claims_key(&self, key: String, put_id: u128, attempt: u32) -> bool {
         let put = Put {
             bucket: Bucket::Plain.name().into(),
-            key: Bytes::from("k").into(),
+            key: Bytes::from(key).into(),
             context: Bytes::new().into(),
             put_id: PutId(put_id),
             retry: attempt > 0,
@@ -253,6 +261,36 @@ impl Wire {
         let if_tag = Some(Digest::default());
         self.is_done(&PutWith { put, lifetime: Lifetime::OfBucket, if_tag }).await
     }
+}
+
+/// The disk of one replica has just begun to hang, so it still gives promises. The two others lead
+/// retries for the same keys, and overtake each other.
+///
+/// # Errors
+/// Both win, or a leader has waited for the hanging disk.
+pub fn leaders_overtake_each_other(seed: u64) -> Result<(), Violation> {
+    simulate(async {
+        let mut world = World::new(seed, 3);
+        world.create_cluster(8, 3, 0).await;
+        sleep(5 * SECOND).await;
+        let wires = [Wire::at(&mut world, 1).await, Wire::at(&mut world, 2).await];
+        world.hosts[0].disk.set_sickness(Some(Sickness::Hanging));
+        let race = async |number: u64| {
+            let claim = async |side: u64| {
+                sleep(Duration::from_millis(5 * number + side * (number % 4))).await;
+                let put_id = (1 + 2 * number + side).into();
+                let claim = wires[side as usize].claims_key(format!("k{number}"), put_id, 1);
+                timeout(Duration::from_millis(300), claim).await
+            };
+            let outcome = match join(claim(0), claim(1)).await {
+                (Ok(true), Ok(true)) => "two winners",
+                (Ok(_), Ok(_)) => "in time",
+                _ => "late",
+            };
+            expect("a hanging disk delays no race", outcome.into(), "in time")
+        };
+        join_all((0..120).map(race)).await.into_iter().collect()
+    })
 }
 
 /// A retry asks a node that is no home replica, and only then the first attempt arrives there.

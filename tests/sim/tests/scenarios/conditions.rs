@@ -57,6 +57,7 @@ fn overtaken_leader_is_not_acknowledged() {
 #[test]
 fn overtaken_leader_waits_for_no_hanging_disk() {
     first_seeds(3).try_for_each(data::rivals_race_beside_a_hanging_disk).unwrap();
+    first_seeds(3).try_for_each(data::leaders_overtake_each_other).unwrap();
 }
 
 #[test]
