@@ -15,6 +15,9 @@ __all__ = ["PATIENCE_S", "Dev", "dynkv", "together", "until"]
 # Only a test that fails waits this long.
 PATIENCE_S = 120
 
+# On a busy machine, any gateway can seem silent. Only test_silence.py lets calls probe.
+dynkv._silence._QUIET_S = float("inf")
+
 
 class Dev:
     """`dyn dev`, until the tests of a class have ended. Tests of cuts need `real_limits`."""

@@ -5,16 +5,12 @@ import os
 import signal
 import socket
 import ssl
-import sys
 import threading
 import time
 import unittest
-from pathlib import Path
 from unittest import mock
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "src"))
-
-import dynkv
+from support import dynkv
 
 HEAD = b"HTTP/1.1 200 OK\r\nDynkv-Context: c\r\n"
 LIST = b'{"key":"a"}\n{"key":"b"}\n{"complete":true}\n'

@@ -2,15 +2,11 @@
 
 import http.server
 import json
-import sys
 import threading
 import time
 import unittest
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "src"))
-
-import dynkv
+from support import dynkv
 
 STORED = {"context": "c2", "possible_duplicate": False}
 

@@ -13,11 +13,11 @@ import socket
 import ssl
 import struct
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
-from ._connections import READ_BYTES, Address, Connection
+from ._connections import READ_BYTES, Address, Connection, GivesUp, ticks
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -36,13 +36,9 @@ class _Connection(Connection):
     _timer: asyncio.TimerHandle
 
     def __init__(self, connected: socket.socket, timeout_s: float) -> None:
-        super().__init__(connected)
-        self._timeout_s = timeout_s
+        super().__init__(connected, timeout_s)
         self._is_late = False
         self._reads = 0
-
-    def set_timeout(self, timeout_s: float) -> None:
-        self._timeout_s = timeout_s
 
     async def send(self, data: bytes) -> None:
         await self._write(data)
@@ -66,7 +62,7 @@ class _Connection(Connection):
 
     async def _in_time(self, waiting: Coroutine[Any, Any, T]) -> T:
         # `asyncio.wait_for` would cost a task for each read.
-        self._timer = asyncio.get_running_loop().call_later(self._timeout_s, self._give_up_soon)
+        self._tick(ticks(self._timeout_s, self.gives_up))
         try:
             return await waiting
         except asyncio.CancelledError:
@@ -80,6 +76,12 @@ class _Connection(Connection):
             raise
         finally:
             self._timer.cancel()
+
+    def _tick(self, waits: Iterator[float]) -> None:
+        if (wait_s := next(waits, None)) is None:
+            self._give_up_soon()
+        else:
+            self._timer = asyncio.get_running_loop().call_later(wait_s, self._tick, waits)
 
     def _give_up_soon(self) -> None:
         """After the loop was blocked, bytes that have arrived meanwhile come first."""
@@ -147,7 +149,7 @@ class Asyncio:
         turns: asyncio.Semaphore = local.turns
         return turns
 
-    async def connect(self, address: Address, timeout_s: float) -> Connection:
+    async def connect(self, address: Address, timeout_s: float, gives_up: GivesUp) -> Connection:
         host, port, kind = address.host, address.port, socket.SOCK_STREAM
         try:
             found = socket.getaddrinfo(host, port, type=kind, flags=socket.AI_NUMERICHOST)
@@ -155,8 +157,8 @@ class Asyncio:
             found = await self.call(lambda name: socket.getaddrinfo(name, port, type=kind), host)
         for family, _, _, _, peer in found[:-1]:
             with contextlib.suppress(OSError):
-                return await _connect(address, family, peer, timeout_s)
-        return await _connect(address, found[-1][0], found[-1][4], timeout_s)
+                return await _connect(address, family, peer, timeout_s, gives_up)
+        return await _connect(address, found[-1][0], found[-1][4], timeout_s, gives_up)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -178,15 +180,18 @@ class Asyncio:
             threads.shutdown(wait=False)
 
 
-async def _connect(address: Address, family: int, peer: Any, timeout_s: float) -> Connection:
+async def _connect(
+    address: Address, family: int, peer: Any, timeout_s: float, gives_up: GivesUp
+) -> Connection:
     opened = socket.socket(family)
     try:
         opened.setblocking(False)
         opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        await _open(opened, peer, timeout_s)
+        await _open(opened, peer, ticks(timeout_s, gives_up))
         if address.tls is None:
             return _Connection(opened, timeout_s)
         connection = _TlsConnection(opened, timeout_s, address.tls, address.host)
+        connection.gives_up = gives_up
         await connection.shake_hands()
         return connection
     except BaseException:
@@ -194,11 +199,14 @@ async def _connect(address: Address, family: int, peer: Any, timeout_s: float) -
         raise
 
 
-async def _open(opened: socket.socket, peer: Any, timeout_s: float) -> None:
+async def _open(opened: socket.socket, peer: Any, waits: Iterator[float]) -> None:
     # Before Python 3.12, `asyncio.wait_for` can swallow a cancellation.
     connecting = asyncio.ensure_future(asyncio.get_running_loop().sock_connect(opened, peer))
     try:
-        if not (await asyncio.wait([connecting], timeout=timeout_s))[0]:
+        for wait_s in waits:
+            if (await asyncio.wait([connecting], timeout=wait_s))[0]:
+                break
+        else:
             raise TimeoutError("timed out")
     finally:
         # The loop must stop watching the socket before it is closed.

@@ -51,8 +51,9 @@ class Operation:
 
 class _Batch(Request):
     def __init__(self, operations: list[Operation]) -> None:
-        is_write = any(one.put_id or "touch" in one.members for one in operations)
-        super().__init__("POST", "/v1/batch", is_write=is_write)
+        is_write = any(one.put_id for one in operations)
+        is_touch = any("touch" in one.members for one in operations)
+        super().__init__("POST", "/v1/batch", is_write=is_write, is_touch=is_touch)
         self.pending = operations
         self.is_conditional = any("if_tag" in one.members for one in operations)
         self.repeat_after_s = REPEAT_AFTER_S + _OPERATION_S * len(operations)

@@ -7,14 +7,18 @@ blocks instead of suspending the coroutine, so one step runs it to its end witho
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import itertools
+import os
+import selectors
 import socket
 import sys
 import time
-from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable
 from typing import Any, ParamSpec, TypeVar
 
-from ._connections import READ_BYTES, Address, Connection
+from ._connections import READ_BYTES, TICK_S, Address, Connection, GivesUp, ticks
 
 A = TypeVar("A")
 P = ParamSpec("P")
@@ -70,28 +74,78 @@ async def _step(step: Callable[[], Coroutine[Any, Any, T]]) -> T:
 
 
 class _Connection(Connection):
-    def set_timeout(self, timeout_s: float) -> None:
-        # Setting it is a system call.
-        if timeout_s != self.socket.gettimeout():
-            self.socket.settimeout(timeout_s)
-
     async def send(self, data: bytes) -> None:
-        self.socket.sendall(data)
+        if self.gives_up is None:
+            return self.in_time(self.socket.sendall, data)
+        # `sendall` does not tell how much it has sent when a tick ends.
+        deadline = time.monotonic() + self._timeout_s
+        sent = self.in_time(self.socket.send, data)
+        while sent < len(data):
+            if time.monotonic() > deadline:
+                raise TimeoutError("timed out")
+            sent += self.in_time(self.socket.send, memoryview(data)[sent:])
 
     async def receive(self) -> bytes:
-        return self.socket.recv(READ_BYTES)
+        return self.in_time(self.socket.recv, READ_BYTES)
+
+    def in_time(self, step: Callable[[A], T], argument: A) -> T:
+        """Calls a method of the socket, again after each tick."""
+        wait_s = self._timeout_s if self.gives_up is None else min(self._timeout_s, TICK_S)
+        # Only a slow request pays for the generator.
+        waits = None
+        while True:
+            # Setting it is a system call.
+            if wait_s != self.socket.gettimeout():
+                self.socket.settimeout(wait_s)
+            try:
+                return step(argument)
+            except TimeoutError as error:
+                waits = waits or itertools.islice(ticks(self._timeout_s, self.gives_up), 1, None)
+                # With an error number, it is the system that has given the connection up.
+                if error.errno or not (wait_s := next(waits, 0.0)):
+                    raise
+
+
+def _open(family: int, peer: Any, waits: Iterable[float]) -> socket.socket:
+    opened = socket.socket(family)
+    try:
+        opened.setblocking(False)
+        with contextlib.suppress(BlockingIOError):
+            opened.connect(peer)
+        with selectors.DefaultSelector() as selector:
+            selector.register(opened, selectors.EVENT_WRITE)
+            if not any(selector.select(wait_s) for wait_s in waits):
+                raise TimeoutError("timed out")
+        if code := opened.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            raise OSError(code, os.strerror(code))
+        return opened
+    except BaseException:
+        opened.close()
+        raise
 
 
 class Blocking:
     """The `Runtime` of the blocking client."""
 
-    async def connect(self, address: Address, timeout_s: float) -> Connection:
-        connected = socket.create_connection((address.host, address.port), timeout_s)
+    async def connect(self, address: Address, timeout_s: float, gives_up: GivesUp) -> Connection:
+        found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
+        for family, _, _, _, peer in found[:-1]:
+            with contextlib.suppress(OSError):
+                connected = _open(family, peer, ticks(timeout_s, gives_up))
+                break
+        else:
+            connected = _open(found[-1][0], found[-1][4], ticks(timeout_s, gives_up))
         try:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if address.tls is not None:
-                connected = address.tls.wrap_socket(connected, server_hostname=address.host)
-            return _Connection(connected)
+            if address.tls is None:
+                return _Connection(connected, timeout_s)
+            connected = address.tls.wrap_socket(
+                connected, server_hostname=address.host, do_handshake_on_connect=False
+            )
+            connection = _Connection(connected, timeout_s)
+            connection.gives_up = gives_up
+            connection.in_time(connected.do_handshake, False)
+            return connection
         except BaseException:
             connected.close()
             raise

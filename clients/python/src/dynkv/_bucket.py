@@ -158,7 +158,7 @@ class Bucket(Generic[T]):
         Raises SiblingsError if there are siblings and the bucket has no `merge`.
         """
         options = _read_options(r, pr, touch_s)
-        request = Request("GET", self._path_of(key), options, is_write=touch_s is not None)
+        request = Request("GET", self._path_of(key), options, is_touch=touch_s is not None)
         answer = await self._transport.send(request)
         if answer.status == 200 and not self._delete_wins:
             # There is one value, and no header can change the result.
@@ -173,7 +173,7 @@ class Bucket(Generic[T]):
         It needs the right to write. The default of `ttl_s` is the bucket's ttl.
         """
         path = f"/v1/touch/{self._address(key)}"
-        request = Request("POST", path, {"ttl": ttl_text(ttl_s)}, is_write=True)
+        request = Request("POST", path, {"ttl": ttl_text(ttl_s)}, is_touch=True)
         answer = await self._transport.send(request)
         if answer.status == 200:
             return not (self._delete_wins and answer.json().get("concurrent_delete"))
@@ -473,7 +473,7 @@ class Bucket(Generic[T]):
         await self._write_many(deletes)
 
     async def _read(self, key: str | bytes, options: dict[str, Any]) -> Versions[T]:
-        request = Request("GET", self._path_of(key), options, is_write=bool(options.get("touch")))
+        request = Request("GET", self._path_of(key), options, is_touch=bool(options.get("touch")))
         return self._versions(await self._transport.send(request), request)
 
     async def _read_with_meta(self, key: str | bytes, options: dict[str, Any]) -> Versions[T]:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import select
 import socket
 import ssl
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Protocol, TypeVar
 from urllib.parse import quote, urlsplit
 
@@ -25,6 +26,23 @@ _IDLE_MAX = 32
 _IDLE_MAX_S = 5.0
 # The time to read an answer that has already arrived.
 _ARRIVED_S = 0.01
+TICK_S = 0.02
+
+#: Decides after each tick whether a wait ends early. It gets the sum of the ticks, in seconds.
+GivesUp = Callable[[float], bool] | None
+
+
+def ticks(timeout_s: float, gives_up: GivesUp) -> Iterator[float]:
+    """Divides a wait into parts, and yields their lengths. After the last one it has timed out."""
+    if gives_up is None or timeout_s <= TICK_S:
+        yield timeout_s
+        return
+    deadline = time.monotonic() + timeout_s
+    for count in itertools.count(1):
+        left_s = deadline - time.monotonic()
+        yield min(max(left_s, _ARRIVED_S), TICK_S)
+        if left_s <= TICK_S or gives_up(count * TICK_S):
+            return
 
 
 class Address:
@@ -48,30 +66,29 @@ class Address:
 class Connection(ABC):
     """A connection to a gateway. Its methods raise OSError."""
 
-    def __init__(self, connected: socket.socket) -> None:
+    def __init__(self, connected: socket.socket, timeout_s: float) -> None:
         self.socket = connected
         self.reader = Reader()
+        # These two limit each `send` and `receive`.
+        self._timeout_s = timeout_s
+        self.gives_up: GivesUp = None
 
     async def begin(self, request: bytes, timeout_s: float) -> None:
         """Sends a request. The time limit also applies to each `receive` of its answer."""
         reader = self.reader
         reader.begin()
-        self.set_timeout(timeout_s)
+        self._timeout_s = timeout_s
         try:
             await self.send(request)
         except OSError:
             # A gateway refuses a value that is too large without waiting for its end.
             with contextlib.suppress(OSError):
-                self.set_timeout(_ARRIVED_S)
+                self._timeout_s = _ARRIVED_S
                 while not reader.is_whole and not 200 <= reader.status < 400:
                     reader.feed(await self.receive())
             if not reader.is_whole or reader.status < 400:
                 raise
             reader.is_reusable = False
-
-    @abstractmethod
-    def set_timeout(self, timeout_s: float) -> None:
-        """Limits the time of each further `send` and `receive`."""
 
     @abstractmethod
     async def send(self, data: bytes) -> None:
@@ -88,7 +105,7 @@ class Connection(ABC):
 class Runtime(Protocol):
     """The ways to wait. Only these differ between the blocking client and that for asyncio."""
 
-    async def connect(self, address: Address, timeout_s: float) -> Connection:
+    async def connect(self, address: Address, timeout_s: float, gives_up: GivesUp) -> Connection:
         """Opens a connection. Raises OSError."""
 
     async def sleep(self, seconds: float) -> None:

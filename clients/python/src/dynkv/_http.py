@@ -10,16 +10,19 @@ import time
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import urlencode
 
+from ._blocking import Blocking, operation
 from ._busy import BusyMaps
 from ._clock import Clock
-from ._connections import Address, Connection, Pool, Runtime
+from ._connections import Address, Connection, GivesUp, Pool, Runtime
 from ._errors import ConditionError, RequestError
 from ._interrupt import follow
 from ._reader import Answer
 from ._route import Route
+from ._silence import Liveness
 
 T = TypeVar("T")
 
@@ -35,6 +38,10 @@ REPEAT_AFTER_S = 0.1
 _FAR_MAX_S = 0.75
 # A call waits this long to learn whether a preferred gateway is ready again.
 _PROBE_S = 0.1
+# A probe for silence that has no verdict after this time makes way for a new one.
+_LIVENESS_S = 1.0
+# The deadline of a touch that may leave a silent gateway.
+_TOUCH_S = 0.25
 # A longer body may have to wait for the network.
 _SENT_AT_ONCE_BYTES = 16 << 10
 #: Proxies refuse a header line beyond 8 KiB, and the gateway a head beyond 64 KiB.
@@ -61,6 +68,7 @@ class Request:
         is_write: bool = False,
         is_once: bool = False,
         is_leased: bool = False,
+        is_touch: bool = False,
     ) -> None:
         self.method = method
         self.path = path
@@ -75,17 +83,21 @@ class Request:
         #: Time that the gateway may use in addition, because it waits for a change.
         self.waits_s = waits_s
         #: It changes something. Writes whose ids are in the body have to say so.
-        self.is_write = is_write or is_once or put_id is not None
+        self.is_write = is_write or is_once or is_touch or put_id is not None
         #: A change without an id: it is never sent again once it may have arrived.
         self.is_once = is_once
         #: Only its deadline stops an attempt, so the call outlasts each one that is unanswered.
         self.is_leased = is_leased
+        #: It prolongs a key. It has no id, so only its deadline stops an attempt.
+        self.is_touch = is_touch
         #: How long each attempt stays the only one, if the store needs to know.
         self.repeat_after_s = None if put_id is None else REPEAT_AFTER_S
         #: It has a condition, whose leader waits for all regions.
         self.is_conditional = self.parameters.get("if_tag") is not None
         #: Gives the header lines with the times of the next attempt, for the size of its body.
         self.times: Callable[[int], str] = lambda _: ""
+        #: Ends the next attempt before its time limit.
+        self.gives_up: GivesUp = None
 
     def payload(self) -> bytes | None:
         """The body of the next attempt."""
@@ -140,6 +152,8 @@ class Transport:
     ) -> None:
         self._clock = Clock()
         self._gateways = [_Gateway(at, token, runtime, self._clock) for at in addresses]
+        for gateway in self._gateways:
+            gateway.liveness.others = [it.liveness for it in self._gateways if it is not gateway]
         self._token = token
         self.timeout_s = timeout_s
         self.runtime = runtime
@@ -237,8 +251,14 @@ class Transport:
             at = await self._choose_gateway(request)
         is_returning, was_late = at != first, False
         untrusted = set()
+        # A call leaves each gateway early only once, so wrong verdicts cannot use up its time.
+        unanswered = set()
+        may_leave = len(self._gateways) > 1 and not request.is_leased
         while True:
             gateway = self._gateways[at]
+            request.gives_up = None
+            if may_leave and at not in unanswered:
+                request.gives_up = partial(gateway.liveness.is_silent, begun)
             repeat_after = None
             try:
                 if request.is_write:
@@ -263,6 +283,11 @@ class Transport:
             except OSError as error:
                 outcome = "unknown" if request.is_write else "not_done"
                 failure = _no_answer(gateway, error, request, outcome)
+            if failure.code == "no_answer":
+                unanswered.add(at)
+            if failure.code == "late" and request.is_touch:
+                # It needs more time than `_TOUCH_S`.
+                may_leave = False
             # The first `late` corrects the client's time. A second may be the gateway's fault.
             was_late = failure.code == "late" and not was_late
             if not was_late:
@@ -313,17 +338,28 @@ class Transport:
     async def _set_times(
         self, gateway: _Gateway, request: Request, timeout_s: float
     ) -> float | None:
-        """Gives an attempt its deadline. Returns from which monotonic time it may be repeated."""
+        """Gives an attempt its deadline. Returns from which monotonic time it may be repeated.
+
+        A paused gateway carries out an abandoned attempt when it wakes, perhaps after the caller's
+        next write. So a call that leaves early waits until the nodes would recognise the attempt by
+        its id, or refuse a touch for its deadline.
+        """
         if not self._clock.has_heard:
+            question = Request("GET", "/livez")
+            question.gives_up = request.gives_up
             try:
                 with suppress(RequestError):
-                    await gateway.exchange(Request("GET", "/livez"), timeout_s)
+                    await gateway.exchange(question, timeout_s)
             except OSError as error:
                 raise NotSent(str(error)) from error
             if request.is_once:
                 # A proxy may be closing that connection, and this request gets no second attempt.
                 gateway.close()
         now = time.monotonic()
+        if request.is_touch and request.gives_up is not None:
+            deadline = now + min(_TOUCH_S, timeout_s)
+            request.times = lambda _: self._clock.headers(None, deadline)
+            return deadline
         repeat_after = None if request.repeat_after_s is None else now + request.repeat_after_s
         if repeat_after is not None:
             # A node checks after up to three long round trips, and a write that reads takes two.
@@ -356,6 +392,8 @@ class _Gateway:
             self._headers += _header("Authorization", f"Bearer {token}")
         self._runtime = runtime
         self._pool = Pool()
+        self._prober = _Prober(address)
+        self.liveness = Liveness(self._prober.probe)
 
     async def exchange(self, request: Request, timeout_s: float) -> Answer:
         pool = self._own_pool()
@@ -371,6 +409,7 @@ class _Gateway:
         pool.keep(connection)
         self._clock.note(answer)
         request.check(answer)
+        self.liveness.note_answer()
         return answer
 
     async def lines(self, request: Request, timeout_s: float) -> AsyncGenerator[str, None]:
@@ -385,6 +424,8 @@ class _Gateway:
                     continue
                 *lines, rest = (rest + reader.take_body()).split(b"\n")
                 for line in lines:
+                    # From here on, no other gateway can continue the answer.
+                    connection.gives_up = None
                     yield line.decode().rstrip("\r")
                     if pool.is_inherited():
                         advice = "Call keys() or watch() again in this process."
@@ -407,15 +448,20 @@ class _Gateway:
         """Sends the request, once: the gateway may carry out a part of an incomplete batch."""
         data = request.encode(self.address.prefix, self._headers, timeout_s)
         try:
-            connection = pool.take() or await self._runtime.connect(self.address, timeout_s)
+            connection = pool.take() or await self._connect(timeout_s, request.gives_up)
         except OSError as error:
             raise NotSent(str(error)) from error
+        connection.gives_up = request.gives_up
         try:
             await connection.begin(data, timeout_s + request.waits_s)
         except BaseException as error:
             pool.discard(connection, error)
             raise
         return connection
+
+    async def _connect(self, timeout_s: float, gives_up: GivesUp) -> Connection:
+        with self.liveness.connecting():
+            return await self._runtime.connect(self.address, timeout_s, gives_up)
 
     def _own_pool(self) -> Pool:
         pool = self._pool
@@ -426,6 +472,33 @@ class _Gateway:
 
     def close(self) -> None:
         self._pool.close()
+        self._prober.close()
+
+
+class _Prober:
+    """Asks a gateway for a sign of life, in a thread and on a blocking connection of its own."""
+
+    def __init__(self, address: Address) -> None:
+        self._address = address
+        self._gateway: _Gateway | None = None
+
+    @operation
+    async def probe(self, liveness: Liveness, gives_up: GivesUp) -> None:
+        gateway = self._gateway or _Gateway(self._address, None, Blocking(), Clock())
+        gateway.liveness = liveness
+        self._gateway = gateway
+        request = Request("GET", "/livez")
+        request.gives_up = gives_up
+        with suppress(RequestError, NotSent, OSError):
+            await gateway.exchange(request, _LIVENESS_S)
+        if self._gateway is not gateway:
+            # The store was closed meanwhile.
+            gateway.close()
+
+    def close(self) -> None:
+        gateway, self._gateway = self._gateway, None
+        if gateway is not None:
+            gateway.close()
 
 
 def problem(answer: Answer, request: Request) -> RequestError:

@@ -104,7 +104,7 @@ class Map(Generic[T]):
         touch_s: also prolong the map, like `Bucket.touch`.
         """
         touch = {"touch": ttl_text(touch_s, "touch_s")}
-        request = Request("GET", self._path, touch, is_write=touch_s is not None)
+        request = Request("GET", self._path, touch, is_touch=touch_s is not None)
         read = await self._transport.json(request)
         return fields_of(read["context"], read, self._codec)
 
