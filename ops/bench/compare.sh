@@ -74,7 +74,8 @@ run_gateway() { # BINARY port|http
     "$here/gateway_round.sh" "$1" "$dir/load" "$2" "$keys" "$seconds"
 }
 
-run_etcd() {
+run_etcd() { # [ATTEMPT]
+    local attempt=${1:-1} code=0
     local client=() peer=() cluster="" i
     for i in 0 1 2; do
         client[i]=$(free_tcp_port)
@@ -95,8 +96,17 @@ run_etcd() {
     for i in 0 1 2; do
         wait_for etcd curl --fail --noproxy '*' --max-time 5 "http://127.0.0.1:${client[i]}/health"
     done
-    "$dir/load" etcd "$keys" "$seconds" "$(join "${client[@]}")" "$(join "${others[@]}")"
+    "$dir/load" etcd "$keys" "$seconds" "$(join "${client[@]}")" "$(join "${others[@]}")" \
+        >"$dir/etcd.json" || code=$?
     stop_servers
+    if [ "$code" = 0 ]; then
+        cat "$dir/etcd.json"
+    elif [ "$code" = 3 ] && [ "$attempt" -lt 3 ]; then
+        note "repeating this round of etcd"
+        run_etcd $((attempt + 1))
+    else
+        fail "the load on etcd has failed"
+    fi
 }
 
 has_two_replicas() { [ "$("$cache-cli" "$@" info replication | grep -c state=online)" = 2 ]; }

@@ -7,6 +7,7 @@
 // the connections have TLS. `port` and `http` need the TOKEN, and use the bucket of their name.
 //
 // It prints JSON with the names of docs/bench.schema.json, and ends at the first failed request.
+// The exit code is 3 if etcd has ended a stream or a connection.
 // The usual generators cannot send this load: redis-benchmark has no WAIT behind each SET, h2load
 // has one body and thus one key for all requests, and wrk has no HTTP/2.
 #define _GNU_SOURCE
@@ -243,7 +244,10 @@ static size_t read_etcd(struct connection *from) {
         int type = head[3], flags = head[4];
         if (from->in_length - used < 9 + length) break;
         used += 9 + length;
-        if (type == RST || type == GOAWAY) errx(1, "etcd has ended a stream or a connection");
+        if (type == RST) errx(3, "etcd has sent RST_STREAM with code %u", number_at(head + 9));
+        if (type == GOAWAY)
+            errx(3, "etcd has sent GOAWAY with code %u: %.*s", number_at(head + 13),
+                 (int)length - 8, head + 17);
         if (type == WINDOW && stream == 0) from->window += number_at(head + 9);
         if ((type == SETTINGS || type == PING) && !(flags & ACK)) {
             frame(from, type, ACK, 0, type == PING ? 8 : 0);
