@@ -8,6 +8,7 @@ import io
 import math
 import re
 import threading
+import time
 import unittest
 from pathlib import Path
 from unittest import mock
@@ -210,6 +211,8 @@ class Data(unittest.TestCase):
         short = bucket.counter("short", window_s=0.2)
         short.add(9)
         until(lambda: short.get() == 0, "the end of the window")
+        # The time of the leader may be a moment behind that of the node which has answered.
+        time.sleep(0.2)
         self.assertEqual(short.add(), 1)
         bucket.map("text").assign("value", "many")
         self.assertRaisesRegex(dynkv.Error, "no whole number", bucket.counter("text").get)
