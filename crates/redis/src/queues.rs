@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::draft::{Draft, not_shortened};
 use crate::found::Found;
-use crate::operation::{Copied, Data, NEVER, Operation};
+use crate::operation::{Copied, Data, NEVER, Operation, Read};
 use crate::plan::plan;
 use crate::reply::{Reply, TRY_AGAIN, UNKNOWN, bulk, error};
 use crate::sharing::run_first_jobs;
@@ -172,7 +172,11 @@ async fn attempt(
 ) -> Result<(), Failure> {
     refuse(batch, |job| time_left(job.deadline).map(drop));
     let Some(deadline) = batch.iter().map(|job| job.deadline).min() else { return Ok(()) };
-    let key = Key { client, bucket, name, deadline, is_contended };
+    // Another node may take a life for ended a moment before the leader does.
+    let mut operations = batch.iter().flat_map(|job| &job.operations);
+    let reads_at_leader =
+        is_contended || operations.any(|it| matches!(it, Operation::Read(Read::Ttl { .. })));
+    let key = Key { client, bucket, name, deadline, reads_at_leader };
     let only_adds = batch.iter().all(|job| job.operations[0].only_adds());
     let read = key.read_for_write(only_adds).await.map_err(|error| Failure::Other(error.into()))?;
     let read_at = Instant::now();

@@ -76,8 +76,9 @@ pub(crate) struct Key<'a> {
     pub(crate) bucket: &'a str,
     pub(crate) name: &'a Bytes,
     pub(crate) deadline: Instant,
-    /// Whether a write has met that of another gateway since the queue of the key was empty.
-    pub(crate) is_contended: bool,
+    /// Whether the read before a write goes to the leader. After a conflict with another gateway,
+    /// only the leader may have the write that has won.
+    pub(crate) reads_at_leader: bool,
 }
 
 /// The read on which a write rests.
@@ -134,8 +135,7 @@ impl Key<'_> {
 
     /// The read before a write. A reply that depends on the key needs the bucket's whole `r`.
     pub(crate) async fn read_for_write(&self, only_adds: bool) -> Result<Fetched, Error> {
-        // Perhaps only the leader has the write that has won.
-        let get = if self.is_contended { self.get().at_leader() } else { self.get() };
+        let get = if self.reads_at_leader { self.get().at_leader() } else { self.get() };
         let get = if only_adds { get.before_put() } else { get.witnessed().with_whole_r() };
         // The write names its moments in the time of the cluster.
         tokio::join!(get.for_write(None).into_future(), self.client.learn_time()).0
