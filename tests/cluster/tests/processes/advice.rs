@@ -319,6 +319,11 @@ fn lww_says_that_stored_siblings_stay() {
     for value in ["a", "b"] {
         home.run(&["put", "b/k", value, "--blind", "-w", "3"]).ok();
     }
+    // Until the nodes have counted all partitions, any bucket may have keys.
+    until("exact sizes", || {
+        let list = home.run(&["bucket", "list", "b", "--json"]).stdout;
+        serde_json::from_slice(list.as_ref()).is_ok_and(|it: Value| it[0]["accuracy"] == "exact")
+    });
     let set = |bucket| home.run(&["bucket", "set", bucket, "conflict=lww"]).stderr;
     assert!(set("b").contains("keys that have siblings already"));
     assert_eq!([set("b"), set("new")], ["", ""]);
