@@ -80,6 +80,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) needs_same_life: bool,
     /// Whether a reply tells the data that was read.
     has_shown_found: bool,
+    /// Whether the reply of a `SET` with `NX` or `XX` tells if that data exists.
+    has_shown_existence: bool,
     /// The fields of that data that replies show; `None` for all.
     shown_fields: Option<BTreeSet<Bytes>>,
     /// Whether the latest edit has added a field, so that the map exists whatever was read.
@@ -112,6 +114,7 @@ impl<'a> Draft<'a> {
             takes_fields: false,
             needs_same_life: false,
             has_shown_found: false,
+            has_shown_existence: false,
             shown_fields: Some(BTreeSet::new()),
             is_filled: false,
             is_default: false,
@@ -179,6 +182,7 @@ impl<'a> Draft<'a> {
             Operation::Read(read) => self.read(read)?,
             Operation::Set { value, life, only, returns_old } => {
                 let old = returns_old.then(|| self.read(&Read::Get)).transpose()?;
+                self.has_shown_existence |= !self.is_replaced && (only.nx || only.xx);
                 if if exists { only.nx } else { only.xx } {
                     self.rely_on_existence();
                     return Ok(old.unwrap_or(Reply::Nil));
@@ -341,6 +345,8 @@ impl<'a> Draft<'a> {
     }
 
     fn delete(&mut self) {
+        // Unlike a change, a plain delete also succeeds if another command has taken the key.
+        self.is_guarded |= self.has_shown_existence && self.rules.is_ordered();
         self.replace(Data::Absent, Life::Unlimited);
     }
 

@@ -331,6 +331,8 @@ pub(crate) mod tests {
         let hash = "hset k a 1; expire k 100";
         for (before, commands, ordered, with_regions) in [
             (counter, "getdel k, incr k", "clear if", "delete if, clear"),
+            (counter, "set k 0 xx, del k", "delete if", "delete"),
+            (counter, "setnx k 0, del k", "delete if", "delete"),
             (counter, "setnx k 0, incr k", "change", "change"),
             ("", "set k 0 xx, incr k", "change if", "change"),
             ("", "expire k 5, incr k", "change if", "change"),
