@@ -57,7 +57,7 @@ impl CompactionFilter for Hook {
     }
 
     fn finish(mut self: Box<Self>) {
-        self.files.write_back();
+        self.files.write_back.sync_grown();
         self.outlook.expect_new_files();
     }
 }

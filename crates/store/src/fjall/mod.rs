@@ -8,6 +8,7 @@ mod check;
 mod create;
 mod draft;
 mod engine;
+mod flushes;
 mod health;
 mod journal;
 mod journal_limit;

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use lsm_tree::{AbstractTree, AnyTree};
+use lsm_tree::{AbstractTree, AnyTree, Table};
 use thiserror::Error;
 
 use crate::fjall::health::Health;
@@ -41,10 +41,44 @@ impl Stopped {
     }
 }
 
-pub(super) struct NewFiles {
+/// Syncs the files that a key space is getting.
+pub(super) struct WriteBack {
     /// The folders of new files, each with the lowest number that these can have.
     folders: [(PathBuf, u64); 2],
     synced_bytes: BTreeMap<PathBuf, u64>,
+}
+
+impl WriteBack {
+    /// For the files that are newer than those of the present version.
+    pub(super) fn new(tree: &AnyTree) -> WriteBack {
+        let folder = &tree.tree_config().path;
+        let version = tree.current_version();
+        let next_table = version.iter_tables().map(Table::id).max().map_or(0, |id| id + 1);
+        let next_blob = version.blob_files.list_ids().max().map_or(0, |id| id + 1);
+        WriteBack {
+            folders: [(folder.join("tables"), next_table), (folder.join("blobs"), next_blob)],
+            synced_bytes: BTreeMap::new(),
+        }
+    }
+
+    /// Syncs the new files that have grown. The engine's own sync reports any error again.
+    pub(super) fn sync_grown(&mut self) {
+        for (folder, first) in &self.folders {
+            for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+                let number = entry.file_name().to_str().and_then(|name| name.parse().ok());
+                if number >= Some(*first)
+                    && let Ok(bytes) = entry.metadata().map(|file| file.len())
+                    && self.synced_bytes.insert(entry.path(), bytes) != Some(bytes)
+                {
+                    drop(File::open(entry.path()).and_then(|file| file.sync_data()));
+                }
+            }
+        }
+    }
+}
+
+pub(super) struct NewFiles {
+    pub(super) write_back: WriteBack,
     step_bytes: usize,
     must_stop: Box<dyn Fn() -> bool + Send>,
     health: Arc<Health>,
@@ -59,14 +93,8 @@ impl NewFiles {
         health: Arc<Health>,
         must_stop: impl Fn() -> bool + Send + 'static,
     ) -> NewFiles {
-        let folder = &tree.tree_config().path;
-        let next_blob = tree.current_version().blob_files.list_ids().max().map_or(0, |id| id + 1);
         NewFiles {
-            folders: [
-                (folder.join("tables"), tree.next_table_id()),
-                (folder.join("blobs"), next_blob),
-            ],
-            synced_bytes: BTreeMap::new(),
+            write_back: WriteBack::new(tree),
             step_bytes: 0,
             must_stop: Box::new(must_stop),
             health,
@@ -83,25 +111,10 @@ impl NewFiles {
             self.health.borrow(self.step_bytes as u64);
             self.borrowed_bytes += self.step_bytes as u64;
             self.step_bytes = 0;
-            self.write_back();
+            self.write_back.sync_grown();
         }
         self.step_bytes += bytes;
         Ok(())
-    }
-
-    /// Syncs the new files that have grown. The engine's own sync reports any error again.
-    pub(super) fn write_back(&mut self) {
-        for (folder, first) in &self.folders {
-            for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-                let number = entry.file_name().to_str().and_then(|name| name.parse().ok());
-                if number >= Some(*first)
-                    && let Ok(bytes) = entry.metadata().map(|file| file.len())
-                    && self.synced_bytes.insert(entry.path(), bytes) != Some(bytes)
-                {
-                    drop(File::open(entry.path()).and_then(|file| file.sync_data()));
-                }
-            }
-        }
     }
 }
 

@@ -15,6 +15,7 @@ use crate::{
     Apply, DiskProblem, Done, Durability, Frozen, Overlay, Space, StorageError, Transaction,
     fjall::{
         engine::Engine,
+        flushes::Flushes,
         health::Health,
         live::{Lengths, LiveBytes},
         markers::Markers,
@@ -65,6 +66,7 @@ impl Writer<'_> {
         // When the writes acknowledged from memory must be synced.
         let mut sync_by: Option<Instant> = None;
         let mut sync_took = Duration::ZERO;
+        let mut flushes = Flushes::default();
         loop {
             let next = submitted.next(sync_by);
             let mut batch = Batch::new(self);
@@ -85,6 +87,10 @@ impl Writer<'_> {
                 }
             }
             batch.commit();
+            // Only the memtable of records is large enough to delay the journal.
+            if self.outlook.is_flushing() {
+                flushes.follow(&self.engine.records.tree);
+            }
             let by = batch.sync_after.map(|delay| Instant::now() + delay);
             sync_by = sync_by.into_iter().chain(by).min();
             let due = sync_by.is_some_and(|by| by <= Instant::now());
