@@ -10,9 +10,14 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 /// The environment variable with the slack of all threads of a process, in milliseconds.
+///
+/// Only a build with debug assertions reads it, because it switches the quick failover off.
 pub const VARIABLE: &str = "DYNKV_TEST_SLACK_MS";
 
 static OF_PROCESS: LazyLock<Duration> = LazyLock::new(|| {
+    if !cfg!(debug_assertions) {
+        return Duration::ZERO;
+    }
     let ms: Option<u16> = std::env::var(VARIABLE).ok().and_then(|text| text.parse().ok());
     Duration::from_millis(ms.unwrap_or(0).into())
 });
