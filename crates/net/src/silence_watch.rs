@@ -28,7 +28,8 @@ pub struct SilenceWatch {
 impl SilenceWatch {
     /// Begins to watch. Call it before the request is sent.
     pub fn new(connection: &Connection) -> SilenceWatch {
-        let (connection, begun_at) = (connection.clone(), Instant::now());
+        let connection = connection.clone();
+        let begun_at = Instant::now();
         let heard = signs_of_life(&connection);
         let check_at = begun_at + interval(&connection);
         SilenceWatch { connection, begun_at, heard, check_at, probe: None }
@@ -38,7 +39,8 @@ impl SilenceWatch {
     pub async fn check(&mut self) -> bool {
         loop {
             sleep_until(self.check_at).await;
-            let (now, interval) = (Instant::now(), interval(&self.connection));
+            let now = Instant::now();
+            let interval = interval(&self.connection);
             let was_late = now - self.check_at > interval / 4;
             self.check_at = now + interval;
             // If this process was busy or paused, datagrams may have arrived that it has not read.

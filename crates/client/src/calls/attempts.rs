@@ -7,7 +7,7 @@
 //! | not done, otherwise | next node | next node | next node, each asked once |
 //! | no answer | next node | next node | give up |
 //! | the node says "unknown" | next node | same node once more, then the next | give up |
-//! | no answer yet, for [too long](super::waiting) | also the next node | also the next node | wait |
+//! | no answer for [too long](super::waiting) | also the next node | also the next node | wait |
 //!
 //! A put keeps its id in all attempts. Once the outcome of one attempt is unknown, the put stays
 //! unknown until an attempt succeeds: a later refusal says nothing about the earlier attempt. Only
