@@ -50,7 +50,7 @@ pub struct BucketProperties {
     pub pw: u8,
     /// How concurrent writes are resolved: `siblings` keeps all of them, and `lww` keeps only the
     /// one with the latest timestamp. Give it when you first set properties of the bucket, because
-    /// it cannot be changed afterwards. Default: siblings.
+    /// most other properties fix it for good. Default: siblings.
     pub conflict: Conflict,
     /// The maximum length of a key, in bytes; at most [16 KiB](KEY_BYTES_MAX). Default: 1 KiB.
     pub key_bytes_max: u32,

@@ -178,6 +178,9 @@ impl PlanReport {
             plan.warnings().iter().filter(holds).map(ToString::to_string).collect();
         warnings.extend(super::layout::warnings(&plan));
         warnings.extend(risks.iter().flat_map(Risk::lines));
+        if plan.changes().iter().any(|change| matches!(change, Change::Leave(_))) {
+            warnings.push("a leave cannot be cancelled once the plan is applied".into());
+        }
         if !without_address.is_empty() {
             warnings.push(format!(
                 "the address of {} is unknown: start it with a member as its seed, or give it as NODE=HOST:PORT",

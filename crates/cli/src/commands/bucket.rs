@@ -44,9 +44,9 @@ enum BucketCommand {
 
 /// Set properties of a bucket; the others stay as they are
 ///
-/// Properties: r, w, dw, pr, pw (quorums), conflict (siblings or lww; fixed when the bucket is
-/// first set), key_bytes_max, value_bytes_max, siblings_max, grace_ms (how long a tombstone is
-/// kept at least), and require_context (whether puts without a context are refused). Needs an
+/// Properties: r, w, dw, pr, pw (quorums), conflict (siblings or lww; fixed once any property of
+/// this list is set), key_bytes_max, value_bytes_max, siblings_max, grace_ms (how long a tombstone
+/// is kept at least), and require_context (whether puts without a context are refused). Needs an
 /// admin's certificate.
 ///
 /// With ttl=30m, later puts expire after that time unless they name another one; ttl=none ends

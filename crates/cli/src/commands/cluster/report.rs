@@ -188,6 +188,13 @@ mod tests {
     }
 
     #[test]
+    fn only_a_leave_warns_that_it_is_final() {
+        let warns = |change| as_text(&report([change]), false, false).contains("be cancelled");
+        assert!(warns(Change::Leave(id("n2"))));
+        assert!(!warns(Change::Join(Member::new(id("n5")))));
+    }
+
+    #[test]
     fn removal_lists_what_could_be_lost() {
         let removed = report([Change::Remove(id("n4"))]);
         let text = as_text(&removed, false, false);
