@@ -83,6 +83,8 @@ fn places_of(wanted: &str, text: &str) -> Vec<Range<usize>> {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
 
     #[test]
@@ -90,6 +92,14 @@ mod tests {
         if let Err(errors) = edited_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")) {
             panic!("{errors}\nAdapt these bugs in tests/planted/src/bugs to the changed code.");
         }
+    }
+
+    #[test]
+    fn each_text_of_a_mutation_occurs_once() {
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.ci/mutations");
+        let checked = Command::new(script).arg("--texts").output().unwrap();
+        let errors = String::from_utf8_lossy(&checked.stderr);
+        assert!(checked.status.success(), "{errors}Adapt .ci/mutations to the changed code.");
     }
 
     #[test]
