@@ -62,9 +62,20 @@ fn each_test_is_in_some_level() {
     }
 }
 
-/// The first level lacks the feature `otel`, and the second runs only ignored tests of clusters.
+/// A filter that matches no test would pass.
 #[test]
-fn tests_of_traces_are_in_the_second_level() {
+fn each_module_of_the_step_core_exists() {
+    let root = metadata().workspace_root;
+    let script = fs::read_to_string(root.join(".ci/run")).unwrap();
+    let modules = script.split_once("\ncore=(").unwrap().1.split_once(')').unwrap().0;
+    for module in modules.split_whitespace() {
+        assert!(root.join(format!("tests/sim/tests/scenarios/{module}.rs")).exists(), "{module}");
+    }
+}
+
+/// The first build lacks the feature `otel`, and the step `traces` runs only ignored tests.
+#[test]
+fn tests_of_traces_are_in_their_step() {
     let root = metadata().workspace_root;
     let count = |path, starts: &[&str]| {
         let text = fs::read_to_string(root.join(path)).unwrap();

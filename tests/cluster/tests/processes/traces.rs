@@ -57,7 +57,7 @@ async fn start_collector() -> (SocketAddr, UnboundedReceiver<Bytes>) {
 }
 
 #[tokio::test]
-#[ignore = "`.ci/run clusters`"]
+#[ignore = "`.ci/run traces`"]
 async fn collector_gets_all_spans_of_a_write() {
     let home = tempfile::tempdir().unwrap();
     let (collector, mut messages) = start_collector().await;
