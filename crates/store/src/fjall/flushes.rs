@@ -19,6 +19,9 @@ use crate::fjall::{
 /// The pause between two syncs. A flush writes a few megabytes in this time.
 const PERIOD: Duration = Duration::from_millis(5);
 
+/// A flush that has failed never ends. If one is only slow, the next commit starts a new thread.
+const PERIODS_MAX: u32 = 200;
+
 /// Follows the flushes of one key space, each on a thread of its own.
 #[derive(Default)]
 pub(super) struct Flushes {
@@ -27,7 +30,7 @@ pub(super) struct Flushes {
 }
 
 impl Flushes {
-    /// Begins to follow the present flush of `tree`, if there is one.
+    /// Begins to follow the present flush of `tree`, if there is one. May wait for the disk.
     pub(super) fn follow(&mut self, tree: &AnyTree) {
         if self.is_following() || tree.sealed_memtable_count() == 0 {
             return;
@@ -35,13 +38,12 @@ impl Flushes {
         let tree = tree.clone();
         let (stop, stopped) = channel();
         let follow = move || {
-            let version = tree.current_version().id();
             let mut files = WriteBack::new(&tree);
-            // With a backlog, one flush follows the other. Each of them ends a version.
-            while stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout)
-                && tree.sealed_memtable_count() > 0
-                && tree.current_version().id() == version
-            {
+            for _ in 0..PERIODS_MAX {
+                let is_stopped = stopped.recv_timeout(PERIOD) != Err(RecvTimeoutError::Timeout);
+                if is_stopped || tree.sealed_memtable_count() == 0 {
+                    break;
+                }
                 files.sync_grown();
             }
         };
@@ -72,7 +74,7 @@ mod tests {
     use crate::fjall::tests::open_with;
 
     #[test]
-    fn thread_ends_with_its_flush_or_its_store() {
+    fn thread_ends_although_its_flush_does_not() {
         let dir = tempfile::tempdir().unwrap();
         let storage = open_with(dir.path(), 1 << 20);
         let records = storage.engine().records.clone();
@@ -81,20 +83,15 @@ mod tests {
         flushes.follow(&records.tree);
         assert!(flushes.running.is_none());
 
-        let held_up = records.tree.get_flush_lock();
+        let _held_up = records.tree.get_flush_lock();
         records.rotate_memtable().unwrap();
-        let mut of_closed_store = Flushes::default();
-        of_closed_store.follow(&records.tree);
         flushes.follow(&records.tree);
-        assert!(flushes.is_following() && of_closed_store.is_following());
-        drop(of_closed_store);
-
-        drop(held_up);
+        assert!(flushes.running.is_some());
         let begun = Instant::now();
         while flushes.is_following() {
-            assert!(begun.elapsed() < Duration::from_secs(60), "the thread outlasts its flush");
+            assert!(begun.elapsed() < Duration::from_secs(60), "the thread does not end");
             sleep(PERIOD);
         }
-        assert_eq!(records.sealed_memtable_count(), 0);
+        assert_eq!(records.sealed_memtable_count(), 1);
     }
 }

@@ -163,8 +163,19 @@ impl FjallStorage {
                 let (engine, directory) = (&engine, &*directory);
                 let (health, live, outlook) = (&*health, &*live, &*outlook);
                 let markers = &*markers;
-                Writer { engine, directory, health, live, markers, outlook, synced, memtables }
-                    .run(&submitted);
+                let flushes = RefCell::default();
+                Writer {
+                    engine,
+                    directory,
+                    health,
+                    live,
+                    markers,
+                    outlook,
+                    synced,
+                    memtables,
+                    flushes,
+                }
+                .run(&submitted);
             })?
         };
         let levels =

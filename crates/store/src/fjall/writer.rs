@@ -47,6 +47,7 @@ pub(super) struct Writer<'a> {
     pub(super) outlook: &'a Outlook,
     pub(super) synced: RefCell<Synced>,
     pub(super) memtables: Memtables,
+    pub(super) flushes: RefCell<Flushes>,
 }
 
 impl Writer<'_> {
@@ -66,7 +67,6 @@ impl Writer<'_> {
         // When the writes acknowledged from memory must be synced.
         let mut sync_by: Option<Instant> = None;
         let mut sync_took = Duration::ZERO;
-        let mut flushes = Flushes::default();
         loop {
             let next = submitted.next(sync_by);
             let mut batch = Batch::new(self);
@@ -87,10 +87,6 @@ impl Writer<'_> {
                 }
             }
             batch.commit();
-            // Only the memtable of records is large enough to delay the journal.
-            if self.outlook.is_flushing() {
-                flushes.follow(&self.engine.records.tree);
-            }
             let by = batch.sync_after.map(|delay| Instant::now() + delay);
             sync_by = sync_by.into_iter().chain(by).min();
             let due = sync_by.is_some_and(|by| by <= Instant::now());
@@ -136,6 +132,10 @@ impl Writer<'_> {
                 return Ok(());
             }
             self.memtables.make_room(self.engine, self.health, new_bytes)?;
+            // Only the memtable of records is large enough to delay the journal.
+            if self.outlook.is_flushing() {
+                self.flushes.borrow_mut().follow(&self.engine.records.tree);
+            }
             let seqno = self.engine.database.seqno();
             self.synced.borrow_mut().commit(seqno, || self.engine.commit(overlay))
         });
