@@ -100,7 +100,7 @@ def balance(dyn: Path, seconds: int) -> None:
 
 def coordination() -> None:
     """Table 2."""
-    # With these options, the build of `.ci/run` is reused.
+    # With these options, the build of `.ci/run long` is reused.
     command = "cargo build --workspace --all-features --locked --example forwarded"
     options = ["--profile", "optimised", "--target-dir", "target"]
     subprocess.run([*command.split(), *options], cwd=ROOT, check=True)

@@ -1,4 +1,4 @@
-//! Random plans from fixed seeds. `.ci/run` adds fresh seeds.
+//! Random plans from fixed seeds. `.ci/run long` adds fresh seeds.
 
 use dynkv_sim::{
     batch::{Batch, cores, run_all},
