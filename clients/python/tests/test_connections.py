@@ -159,6 +159,11 @@ class Connections(unittest.TestCase):
             self.assertRaisesRegex(dynkv.RequestError, "tls=", bucket.get, "k")
         self.assertEqual(handshake.call_count, 1)
 
+    def test_several_addresses_in_one_argument_show_the_right_call(self):
+        urls = ["http://a:7480", "http://b:7480"]
+        self.assertRaisesRegex(TypeError, r"connect\(\*urls\)", dynkv.connect, urls)
+        self.assertRaisesRegex(ValueError, r"connect\(\*urls", dynkv.connect, ",".join(urls))
+
     def test_unanswered_write_keeps_its_context(self):
         with self.assertRaises(dynkv.RequestError) as caught:
             self.bucket(self.gateway(), timeout_s=0.2).put("k", b"v", context="read")

@@ -49,7 +49,11 @@ class Address:
     """The URL of a gateway, in the parts that connections and requests need."""
 
     def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
+        if not isinstance(url, str):
+            raise TypeError(f"{url!r} is no string: for a list of addresses, write connect(*urls)")
         parts = urlsplit(url if "://" in url else f"http://{url}")
+        if "," in parts.netloc.rpartition("@")[2]:
+            raise ValueError(f"{url!r} has several addresses: write connect(*urls.split(','))")
         if parts.scheme not in ("http", "https") or not parts.hostname:
             raise ValueError(f"{url!r} is no address: write http://HOST:PORT or https://HOST:PORT")
         self.url = parts.geturl().rstrip("/")

@@ -101,9 +101,9 @@ def connect(
 ) -> Store:
     """Returns a store. No request is sent yet.
 
-    urls: gateways, for example "https://n1.example:7480". The default is that of `dyn dev`. If one
-        does not answer, the next is asked. List near gateways first: the store returns to an
-        earlier one when that is ready again.
+    urls: gateways, one in each argument, for example "https://n1.example:7480". The default is that
+        of `dyn dev`. If one does not answer, the next is asked. List near gateways first: the store
+        returns to an earlier one when that is ready again.
     token: from `dyn cert token`. The line break at the end of its file may be included.
     tls: for a private CA, `ssl.create_default_context(cafile="ca.pem")`.
     timeout_s: how long a call may take, repetitions included.
