@@ -23,7 +23,7 @@ use crate::import::rows::{Manifests, Rows};
 use crate::import::source::{Content, Opened, Source};
 use crate::import::tally::{Imported, Tally};
 use crate::import::write::Writer;
-use crate::import::{Entry, ItemError, Items, Target, preview, properties};
+use crate::import::{Entry, ItemError, Items, Target, backup, preview, properties};
 use crate::signals::Stop;
 use crate::{output, text};
 
@@ -58,7 +58,8 @@ struct Checked {
 /// or "expires_ms". In a folder each file is an entry, and its relative path is the key. Entries
 /// that are stored already are skipped, so an interrupted import continues when it is repeated.
 /// Entries that are refused, for example because they are too large, are listed, and the import
-/// goes on.
+/// goes on. A folder that contains a backup, a snapshot or a store of dynkv is refused: import the
+/// output of `dyn export --from` instead.
 ///
 /// The entries of an export never replace newer data: a key that was changed or deleted after the
 /// export stays as it is, and older versions are replaced. An entry without times is a new value,
@@ -105,6 +106,9 @@ impl Import {
         }
         let read = || CliError::file("read", self.name());
         let source = Source::of(&self.path).map_err(read())?;
+        if let Source::Tree(root) = &source {
+            backup::check_folder(root).map_err(CliError::file("import", root))?;
+        }
         let has_rows = self.rows.is_given();
         let Checked { header, total_bytes, mut items } = match source
             .content(has_rows)

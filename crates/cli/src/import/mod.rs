@@ -1,5 +1,6 @@
 //! Importing: the entries of a source, and the passes that write and verify them.
 
+pub(crate) mod backup;
 pub(crate) mod format;
 pub(crate) mod ndjson;
 pub(crate) mod origin;

@@ -344,6 +344,42 @@ fn other_formats_are_named() {
 }
 
 #[test]
+fn no_form_of_a_backup_becomes_values() {
+    let home = tempfile::tempdir().unwrap();
+    let path = |name: &str| home.path().join(name);
+    let release = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/0.1.7.tar.gz");
+    let unpack = ["-xzf", release, "./backups/s", "./data-n3"];
+    process::run(Command::new("tar").current_dir(&home).args(unpack)).ok();
+    fs::create_dir(path("loose")).unwrap();
+    fs::copy(path("backups/s/s.n1.snapshot"), path("loose/renamed")).unwrap();
+    let import = |words: &str| {
+        let mut import = command(DYN, home.path());
+        process::run(import.current_dir(&home).arg("import").args(words.split(' ')))
+    };
+    for (words, source) in [
+        ("backups/s", "backups/s`"),
+        ("backups/s --bucket b --key name", "backups/s`"),
+        ("backups", "backups/s`"),
+        (".", "./backups/s`"),
+        ("backups/s/manifest.json --bucket b --key name", "FOLDER"),
+        ("backups/s/manifest.json", "FOLDER"),
+        ("loose", "loose/renamed`"),
+        ("data-n3", "data-n3`"),
+        ("data-n3/store", "data-n3/store`"),
+        ("data-n3/store/keyspaces/1", ""),
+    ] {
+        import(words).fails(2, &format!("`dyn export --from {source}"));
+    }
+
+    // The manifests of other programs, and an export that was saved beside its backup.
+    fs::create_dir(path("site")).unwrap();
+    fs::write(path("site/manifest.json"), r#"{"name": "shop"}"#).unwrap();
+    import("site --dry-run").ok();
+    fs::write(path("backups/s/keys.ndjson"), r#"{"key": "k", "value": "v"}"#).unwrap();
+    import("backups/s/keys.ndjson --dry-run").ok();
+}
+
+#[test]
 fn doubtful_rows_get_a_remark() {
     let remarks = |file, options| {
         let ran = import(file, &format!("--bucket b --key k --dry-run {options}"));

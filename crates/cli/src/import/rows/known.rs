@@ -1,5 +1,7 @@
 //! Formats that an import recognises and cannot read, each with the way to convert it.
 
+use crate::import::backup::{is_manifest, is_snapshot};
+
 /// The bytes at the start of a file that [`other_format`] needs.
 pub(super) const START_BYTES: usize = 4096;
 
@@ -48,9 +50,13 @@ pub(super) fn other_format(start: &[u8]) -> Option<String> {
             "in the format Amazon Ion",
             "export the table again with `--export-format DYNAMODB_JSON`",
         ),
-        _ if at(0, b"dynkv snapshot ") => (
+        _ if is_snapshot(start) => (
             "the snapshot of a dynkv node",
             "restore it with `dyn snapshot restore`, or import the output of `dyn export --from FILE`",
+        ),
+        _ if is_manifest(text) => (
+            "the manifest of a backup of dynkv",
+            "restore its folder with `dyn snapshot restore`, or import the output of `dyn export --from FOLDER`",
         ),
         _ if is_zip => ("a zip archive", UNPACK),
         _ if at(257, b"ustar\0") || at(257, b"ustar  \0") => ("a tar archive", UNPACK),
