@@ -50,6 +50,8 @@ pub use crate::import::{count_import_entries, count_import_rows};
 ///
 /// Data goes to stdout, everything else to stderr. A closed stdout or stderr causes no panic.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
+    #[cfg(unix)]
+    signals::restore_defaults_in_container();
     let cli = match args::parse(args.into_iter().collect()) {
         Ok(cli) => cli,
         Err(error) => return args::report(&error),

@@ -3,6 +3,10 @@
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
+#[cfg(unix)]
+use std::sync::atomic::{AtomicBool, Ordering};
+#[cfg(unix)]
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -14,6 +18,27 @@ use crate::error::CliError;
 /// A signal that follows another one within this time is the same one: `timeout`, `npm` and others
 /// pass on a signal that the terminal or they themselves have sent to the whole process group.
 const SAME_SIGNAL: Duration = Duration::from_millis(500);
+
+/// True until the command takes over Ctrl-C and SIGTERM with [`Stop::listen`].
+#[cfg(unix)]
+static ENDS_ON_SIGNAL: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(true.into()));
+
+/// Lets Ctrl-C and SIGTERM end the first process of a container, as they end any other process.
+///
+/// The kernel drops a signal for process 1 unless that process has a handler for it. The exit codes
+/// are those that a shell reports for these signals: 130 and 143.
+#[cfg(unix)]
+pub(crate) fn restore_defaults_in_container() {
+    use signal_hook::consts::{SIGINT, SIGTERM};
+    use signal_hook::flag::register_conditional_shutdown;
+    if std::process::id() != 1 {
+        return;
+    }
+    for signal in [SIGINT, SIGTERM] {
+        // The command can do its work without the handler.
+        let _ = register_conditional_shutdown(signal, 128 + signal, Arc::clone(&ENDS_ON_SIGNAL));
+    }
+}
 
 /// The signals that stop the process: Ctrl-C, and on Unix SIGTERM.
 ///
@@ -35,12 +60,11 @@ impl Stop {
     #[cfg(unix)]
     pub(crate) fn listen() -> Result<Stop, CliError> {
         use tokio::signal::unix::SignalKind;
-        Ok(Stop {
-            terminate: listen(SignalKind::terminate())?,
-            interrupt: listen(SignalKind::interrupt())?,
-            latest: None,
-            other: None,
-        })
+        let terminate = listen(SignalKind::terminate())?;
+        let interrupt = listen(SignalKind::interrupt())?;
+        // Only now, so that no signal is lost in between.
+        ENDS_ON_SIGNAL.store(false, Ordering::SeqCst);
+        Ok(Stop { terminate, interrupt, latest: None, other: None })
     }
 
     /// Takes over Ctrl-C: from now on it does not end the process.

@@ -58,7 +58,6 @@ impl Backup {
         let ended = with_progress(|progress| {
             block_on(async {
                 let client = self.connection.client().await?;
-                // As the first process of a container, it would ignore a signal without a handler.
                 let mut stop = Stop::listen()?;
                 tokio::select! {
                     report = back_up(&client, &self.to, &options, progress) => Ok(Some(report?)),
