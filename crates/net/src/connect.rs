@@ -11,13 +11,17 @@ use crate::verify::CertificateError;
 use crate::versions::VERSION;
 use crate::wire::{StreamError, close_code};
 
+/// A node that listens on an IPv4 address neither answers nor connects over IPv6.
+const IPV6_ADVICE: &str = ". For IPv6, `listen` of each node must have [::] in place of 0.0.0.0";
+
 /// Why an endpoint could not connect to a node. No request was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConnectError {
     /// There is no answer from the address.
     #[error(
-        "no answer from {addr} within {timeout_ms} ms: the node is down, the address is wrong, or a firewall blocks UDP"
+        "no answer from {addr} within {timeout_ms} ms: the node is down, the address is wrong, or a firewall blocks UDP{}",
+        if .addr.is_ipv6() { IPV6_ADVICE } else { "" }
     )]
     Unreachable {
         /// The address of the node.
@@ -71,7 +75,8 @@ pub enum ConnectError {
     },
     /// The endpoint cannot send to this address.
     #[error(
-        "cannot connect to {addr}: give an address with a port, of the same family (IPv4 or IPv6) as this endpoint"
+        "cannot connect to {addr}: give an address with a port, of the same family (IPv4 or IPv6) as this endpoint{}",
+        if .addr.is_ipv6() { IPV6_ADVICE } else { "" }
     )]
     Address {
         /// The address of the node.
