@@ -4,12 +4,14 @@ use std::fs;
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Command;
 
 use dynkv_client::net::certs::hosts_of;
 use dynkv_tests::process::{CommandOutput, Process, command, run};
 
 use crate::DYN;
 use crate::fleet::Fleet;
+use crate::namespaces::{Isolation, ip, run_isolated};
 
 fn init(folder: &Path, words: &str) -> CommandOutput {
     run(command(DYN, folder).current_dir(folder).args(["cluster", "init"]).args(words.split(' ')))
@@ -106,6 +108,69 @@ fn init_refuses_wrong_hosts_and_writes_nothing() {
         init(dir.path(), hosts).fails(2, "the cluster's name first");
     }
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+/// As in the Compose file, where the folder of each host is a volume.
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn init_fills_volumes_and_makes_no_second_ca() {
+    let test = "deployment::init_fills_volumes_and_makes_no_second_ca";
+    if !run_isolated(test, Isolation::FileSystems) {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join("shop").join(name);
+    for host in ["n1", "n2"] {
+        fs::create_dir_all(path(host)).unwrap();
+        run(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(path(host))).ok();
+    }
+    for _ in 0..2 {
+        let printed = init(dir.path(), "shop n1 n2").ok();
+        assert_eq!(printed, "the volume of each host has its files\n");
+    }
+    assert!(path("n1/n1.key").exists());
+    assert!(init(dir.path(), "shop n3").ok().contains("systemctl"));
+
+    // The volume with the CA is lost, and so is that of n2.
+    fs::remove_dir_all(path("ca")).unwrap();
+    fs::remove_file(path("ops.toml")).unwrap();
+    run(Command::new("umount").arg(path("n2"))).ok();
+    init(dir.path(), "shop n1 n2").fails(2, "no certificate authority");
+    assert!(!path("ca").exists());
+    run(Command::new("umount").arg(path("n1"))).ok();
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn names_with_only_ipv6_point_to_listen() {
+    if !run_isolated("deployment::names_with_only_ipv6_point_to_listen", Isolation::Both) {
+        return;
+    }
+    ip("link set lo up");
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    for (name, text) in [("hosts", "::1 db1.test\n"), ("nsswitch.conf", "hosts: files\n")] {
+        fs::write(path(name), text).unwrap();
+        run(Command::new("mount").arg("--bind").arg(path(name)).arg(format!("/etc/{name}"))).ok();
+    }
+    init(dir.path(), "shop db1.test --data-dir data").ok();
+    let start = |options: &[&str]| {
+        let mut start = command(DYN, dir.path());
+        start.args(["node", "start"]).args(options).env("DYN_CONFIG", path("shop/db1/node.toml"));
+        let mut node = Process::start(&mut start);
+        node.wait_for("listens on");
+        node
+    };
+    let create = || {
+        let mut create = command(DYN, dir.path());
+        create.args(["cluster", "create", "--member", "db1=db1.test:7400"]);
+        run(create.env("DYN_CLUSTER", path("shop/ops.toml")))
+    };
+    let mut node = start(&[]);
+    create().fails(6, "`listen` of each node must have [::]");
+    node.kill();
+    let _node = start(&["--listen", "[::]:7400"]);
+    create().ok();
 }
 
 #[test]

@@ -96,10 +96,12 @@ impl Init {
         let earlier = cluster_file.exists().then(|| ClusterFile::load(&cluster_file));
         let earlier = earlier.transpose().map_err(CliError::ClusterFile)?;
         let joins = earlier.is_some();
+        let folders =
+            Vec::from_iter(hosts.iter().map(|host| out.join(host.first.member.id.as_str())));
         // Certificates of a new authority would not fit those that exist.
         let has_ca = joins
             || ca_paths(&ca_folder)[0].exists()
-            || hosts.iter().any(|host| out.join(host.first.member.id.as_str()).exists());
+            || folders.iter().any(|folder| is_occupied(folder));
         if !has_ca && is_like_a_host(&self.name, &hosts) {
             return Err(CliError::Usage(format!(
                 "nothing was written, because {} looks like a host: put the cluster's name \
@@ -190,7 +192,11 @@ impl Init {
                 out.display()
             ));
         }
-        output::line(self.steps(&out, &groups))?;
+        if folders.iter().all(|folder| is_mount_point(folder)) {
+            output::line("the volume of each host has its files")?;
+        } else {
+            output::line(self.steps(&out, &groups))?;
+        }
         warnings.into_iter().chain(self.missing_aliases(&out)).for_each(output::note);
         Ok(Exit::Ok)
     }
@@ -416,6 +422,23 @@ impl Init {
         }
         text
     }
+}
+
+/// Whether `folder` exists, and is not known to be empty, as a new volume is.
+fn is_occupied(folder: &Path) -> bool {
+    match fs::read_dir(folder) {
+        Ok(mut entries) => entries.next().is_some(),
+        Err(_) => folder.exists(),
+    }
+}
+
+/// Whether a volume is mounted at `folder`. The Compose file shares such a volume with the
+/// container of a host, so there is nothing to copy or to install.
+fn is_mount_point(folder: &Path) -> bool {
+    let Ok(folder) = fs::canonicalize(folder) else { return false };
+    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+    points.any(|point| Path::new(point) == folder)
 }
 
 /// The changed files of a host that gets more nodes; none if it has them all. The nodes that it has
