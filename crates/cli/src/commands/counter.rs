@@ -6,6 +6,7 @@ use dynkv_client::{ChangeMap, Error, MapContext, Stored, proto::FailureCode};
 use serde_json::{Value, json};
 
 use crate::address::Address;
+use crate::commands::get::check_absent;
 use crate::commands::map::{Target, acknowledged, acknowledged_json, parse_amount, read_map};
 use crate::connection::block_on;
 use crate::error::CliError;
@@ -51,7 +52,8 @@ struct Add {
 
 /// Print the value of a counter
 ///
-/// A counter that does not exist has the value 0. Stderr tells when it expires.
+/// A counter that does not exist has the value 0. If none is found while all its home replicas are
+/// down, no value is printed, and the exit code is 5. Stderr tells when the counter expires.
 #[derive(Debug, Args)]
 struct Get {
     #[command(flatten)]
@@ -129,12 +131,17 @@ impl Get {
         let get = client.get(&address.bucket, address.key.clone());
         let (fetched, map) = read_map(get, &address, self.quorum, "counter get").await?;
         let value = map.count().ok_or_else(|| CliError::Refused(no_number(&address)))?;
+        let exists = map.fields.contains_key(COUNTER_FIELD);
         if self.target.json {
-            let found = json!({"value": value, "exists": map.fields.contains_key(COUNTER_FIELD)});
+            let found = json!({"value": value, "exists": exists});
             let mut found = json::merged(found, expiry::json(&fetched));
             found["home_replicas"] = fetched.homes.into();
             print_json(&address, found)?;
-        } else {
+        }
+        if !exists {
+            check_absent(&address, &fetched)?;
+        }
+        if !self.target.json {
             output::line(value)?;
             expiry::note(&address, &fetched);
         }
@@ -164,8 +171,11 @@ impl Delete {
         let client = self.target.connection.client().await?;
         let get =
             client.get(&address.bucket, address.key.clone()).witnessed().for_write(self.quorum.w);
-        let (_, map) = read_map(get, &address, self.read_quorum, "counter delete").await?;
+        let (fetched, map) = read_map(get, &address, self.read_quorum, "counter delete").await?;
         if !map.fields.contains_key(COUNTER_FIELD) {
+            // Fallbacks may have only other fields of the map.
+            check_absent(&address, &fetched)
+                .map_err(|doubt| CliError::Refused(format!("nothing was deleted: {doubt}")))?;
             let message = format!("the counter {address} does not exist: nothing was deleted");
             return Err(CliError::NotFound(message));
         }

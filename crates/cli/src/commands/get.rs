@@ -25,14 +25,16 @@ use crate::{json, output, text};
 ///
 /// Prints the bytes of the value and nothing else. A key with siblings (values written at the same
 /// time) prints no value: stderr lists them, and the exit code is 4. If the key does not exist, the
-/// exit code is 1. Stderr tells when a value expires, and if it was deleted at the same time as it
-/// was written. A map or a set is printed as by `dyn map get`.
+/// exit code is 1. If nothing is found while all home replicas of the key are down, the key may
+/// exist, and the exit code is 5. Stderr tells when a value expires, and if it was deleted at the
+/// same time as it was written. A map or a set is printed as by `dyn map get`.
 ///
 /// With several keys or --stdin, each line begins with BUCKET/KEY and a tab. The value follows,
 /// with the escapes of `printf %b` for control characters. A map, a set or a counter has a line for
 /// each field instead, which continues as in `dyn map get`: with the field's name and, unless its
 /// value is empty, a third column. Stderr names the keys that are absent, have siblings or have
-/// failed, but tells no expiries. The exit code is 5 if only some keys have failed.
+/// failed, but tells no expiries. The exit code is 5 if only some keys have failed, or if a key
+/// that was not found may exist.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
     #[command(flatten)]
@@ -60,15 +62,19 @@ pub(crate) struct Get {
     connection: DataConnection,
 }
 
-/// Says that a read has found nothing, and how certain that is.
-pub(super) fn absence(address: &Address, fetched: &Fetched) -> String {
-    let replicas = text::count(fetched.replicas.into(), "replica");
-    match fetched.homes {
-        0 => format!(
-            "{address} was not found, but it may exist: none of its home replicas has answered (see `dyn status`)"
-        ),
-        _ => format!("{address} does not exist ({replicas} answered)"),
+/// For a read that has found nothing: fails unless a home replica confirms that.
+pub(super) fn check_absent(address: &Address, fetched: &Fetched) -> Result<(), CliError> {
+    if fetched.homes > 0 {
+        return Ok(());
     }
+    Err(CliError::Unknown(format!(
+        "{address} was not found, but it may exist: none of its home replicas has answered (see `dyn status`)"
+    )))
+}
+
+fn absence(address: &Address, fetched: &Fetched) -> String {
+    let replicas = text::count(fetched.replicas.into(), "replica");
+    format!("{address} does not exist ({replicas} answered)")
 }
 
 impl Get {
@@ -110,6 +116,7 @@ impl Get {
         }
         let ended = match (&fetched.siblings[..], &self.output) {
             ([], _) => {
+                check_absent(&address, &fetched)?;
                 if !self.json {
                     output::note(format_args!("dyn: {}", absence(&address, &fetched)));
                 }
@@ -166,8 +173,14 @@ fn outcome(address: &Address, fetched: &Fetched, as_json: bool, is_hex: bool) ->
         2.. if fields.is_none() => Exit::Siblings,
         _ => Exit::Ok,
     };
-    if as_json {
-        return Outcome::new(exit, format!("{}\n", json::fetched(address, fetched)));
+    let json_line = as_json.then(|| format!("{}\n", json::fetched(address, fetched)));
+    if fetched.is_absent()
+        && let Err(doubt) = check_absent(address, fetched)
+    {
+        return Outcome::in_doubt(json_line.unwrap_or_default(), doubt.to_string());
+    }
+    if let Some(line) = json_line {
+        return Outcome::new(exit, line);
     }
     let key = first_column(address, is_hex);
     let line = |value: &str| format!("{key}\t{value}\n");

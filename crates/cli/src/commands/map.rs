@@ -6,6 +6,7 @@ use dynkv_client::{ChangeMap, Error, Fetched, MapContext, Stored};
 use serde_json::{Value, json};
 
 use crate::address::Address;
+use crate::commands::get::check_absent;
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -77,8 +78,8 @@ enum MapCommand {
 /// Print a line for each field: its name, a tab, and its value or quantity
 ///
 /// Members of a set have only a name. If a field has concurrent values, the latest one is printed;
-/// --json prints all of them. If there are no fields, the exit code is 1. Stderr tells when the map
-/// expires.
+/// --json prints all of them. If there are no fields, the exit code is 1, or 5 while all home
+/// replicas of the key are down. Stderr tells when the map expires.
 #[derive(Debug, Args)]
 struct Get {
     #[command(flatten)]
@@ -164,13 +165,19 @@ impl Get {
             let mut more = json::merged(more, expiry::json(&fetched));
             more["home_replicas"] = fetched.homes.into();
             output::json(&json::of_key(&address.bucket, &address.key, more))?;
-        } else if map.fields.is_empty() {
-            output::note(format_args!("dyn: {address} has no fields"));
-        } else {
+        }
+        if map.fields.is_empty() {
+            check_absent(&address, &fetched)?;
+            if !self.target.json {
+                output::note(format_args!("dyn: {address} has no fields"));
+            }
+            return Ok(Exit::NotFound);
+        }
+        if !self.target.json {
             output::data(fields::lines(&map.fields).as_bytes())?;
             expiry::note(&address, &fetched);
         }
-        Ok(if map.fields.is_empty() { Exit::NotFound } else { Exit::Ok })
+        Ok(Exit::Ok)
     }
 }
 
@@ -233,12 +240,6 @@ pub(crate) async fn read_map(
     command: &str,
 ) -> Result<(Fetched, dynkv_client::Map), CliError> {
     let read = quorum.apply(get).await;
-    if let Ok(read) = &read
-        && read.is_absent()
-        && read.homes == 0
-    {
-        output::note(format_args!("dyn: {}", super::get::absence(address, read)));
-    }
     read.and_then(|fetched| fetched.map().map(|map| (fetched, map)))
         .map_err(CliError::of(format!("{command} {address}")))
 }
