@@ -8,6 +8,7 @@ use clap::{FromArgMatches, Parser, Subcommand};
 use dynkv_client::proto::BucketChange;
 
 use crate::commands;
+use crate::daemon::environment::{ignore_empty_tmpdir, without_empty_variables};
 use crate::daemon::logging::{self, LogOptions};
 use crate::error::CliError;
 use crate::exit::{self, Exit};
@@ -70,6 +71,7 @@ impl Command {
             _ => ("off", LogOptions::default()),
         };
         logging::start(filter, options.log_format)?;
+        ignore_empty_tmpdir();
         match self {
             Command::Dev(command) => command.run(),
             Command::Put(command) => command.run(),
@@ -128,7 +130,7 @@ const MEANT: [(&[&str], &str); 15] = [
 
 /// Reads a command line. The connection options may also stand before the command.
 pub(crate) fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let root = crate::command();
+    let root = without_empty_variables(crate::command());
     let word = |at: usize| args.get(at).map(|it| it.to_string_lossy()).unwrap_or_default();
     let mut first = 1;
     while matches!(word(first).split('=').next(), Some("--cluster" | "--timeout" | "--region")) {

@@ -40,8 +40,7 @@ impl Connection {
 
     /// The path of the cluster file.
     pub(crate) fn path(&self) -> PathBuf {
-        let named = self.cluster.as_ref().filter(|path| !path.as_os_str().is_empty());
-        named.cloned().unwrap_or_else(ClusterFile::default_path)
+        self.cluster.clone().unwrap_or_else(ClusterFile::default_path)
     }
 
     /// Connects to the cluster of the cluster file.

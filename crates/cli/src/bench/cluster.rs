@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 use super::run::LocalNodes;
 use crate::connection::Connection;
+use crate::daemon::logging;
 use crate::error::CliError;
 use crate::files::{self, Access};
 
@@ -55,7 +56,7 @@ impl TemporaryCluster {
         parent: Option<&Path>,
         connection: &Connection,
     ) -> Result<TemporaryCluster, CliError> {
-        let parent = parent.map_or_else(std::env::temp_dir, Path::to_owned);
+        let parent = parent.map_or_else(tempfile::env::temp_dir, Path::to_owned);
         let dir = tempfile::Builder::new().prefix("dyn-bench-").tempdir_in(&parent);
         let dir = dir.map_err(CliError::file("create a folder in", parent))?;
         let ca = CertificateAuthority::create(CLUSTER)?;
@@ -157,7 +158,7 @@ impl NodeProcess {
         for seed in seeds {
             command.args(["--seed", seed]);
         }
-        if std::env::var_os("DYN_LOG").is_none() {
+        if logging::variable().is_none() {
             command.env("DYN_LOG", "warn");
         }
         let mut child = command

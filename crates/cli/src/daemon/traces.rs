@@ -30,7 +30,7 @@ pub(crate) fn layer<S>() -> Result<Option<impl Layer<S>>, CliError>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
-    if VARIABLES.into_iter().all(|name| env::var_os(name).is_none()) {
+    if VARIABLES.into_iter().all(|name| env::var_os(name).is_none_or(|value| value.is_empty())) {
         return Ok(None);
     }
     let failed = |error: String| {

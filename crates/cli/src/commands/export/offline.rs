@@ -91,7 +91,9 @@ pub(super) fn incomplete(keys: u64, reason: &str) -> CliError {
 /// for such folders; then it is beside the store.
 fn scratch_for(store: &Path) -> Result<TempDir, CliError> {
     let beside = |error| tempfile::tempdir_in(store.join("..")).map_err(|_| error);
-    tempfile::tempdir().or_else(beside).map_err(CliError::file("write to", std::env::temp_dir()))
+    tempfile::tempdir()
+        .or_else(beside)
+        .map_err(CliError::file("write to", tempfile::env::temp_dir()))
 }
 
 /// Takes a bucket, a key and its state.

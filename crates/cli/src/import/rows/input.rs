@@ -158,6 +158,6 @@ impl Read for Replay {
 pub(super) fn temporary(error: io::Error) -> io::Error {
     invalid(format!(
         "a temporary file in {} has failed ({error}): set TMPDIR to a folder with free space",
-        std::env::temp_dir().display()
+        tempfile::env::temp_dir().display()
     ))
 }

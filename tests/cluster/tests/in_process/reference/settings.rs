@@ -66,8 +66,8 @@ and the Rust client read them. Keep the file secret, because its key gives acces
 const VARIABLES: &str = "
 ## Environment variables
 
-The variables of nodes and gateways are in the tables above. An empty one counts as not set. `dyn`
-also reads these variables:
+An empty variable counts as not set. The variables of nodes and gateways are in the tables above.
+`dyn` also reads these variables:
 ";
 
 const REGION: &str = "The [region](../regions.md) in which the client runs.";
