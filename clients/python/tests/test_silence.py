@@ -85,6 +85,21 @@ class Asyncio(Blocking):
     connect = test_runtimes.awaited_bucket
 
 
+class LongPolls(Case):
+    def test_idle_wait_causes_no_probe(self):
+        asked = self.patch("dynkv._silence.Liveness.is_silent")
+        asked.return_value = False
+
+        def after_some_ticks():
+            asked.reset_mock()
+            time.sleep(0.2)
+            return whole(b"%d" % asked.call_count)
+
+        url = test_connections.Connections.gateway(self, whole(b"1"), after_some_ticks)
+        changes = self.bucket(url, self.paused()).changes("k")
+        self.assertEqual([next(changes), next(changes)], [1, 0])
+
+
 class LateAttempts(Case):
     def test_woken_gateway_changes_no_later_write(self):
         url = Dev(type(self)).url
@@ -156,6 +171,11 @@ class Verdicts(Case):
         with self.gateway.connecting():
             self.clock.return_value += 0.3
         self.assertFalse(self.is_silent([self.other], [0.3] * 9))
+
+    def test_one_slow_connection_prevents_no_verdict(self):
+        with self.gateway.connecting():
+            self.clock.return_value += 3
+        self.assertTrue(self.is_silent([self.other], [0.6] * 9))
 
     def test_own_pause_is_one_tick(self):
         self.patch("dynkv._connections.time").monotonic.side_effect = [0, 0, 3, 6]

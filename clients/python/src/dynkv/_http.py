@@ -398,6 +398,9 @@ class _Gateway:
     async def exchange(self, request: Request, timeout_s: float) -> Answer:
         pool = self._own_pool()
         connection = await self._begin(pool, request, timeout_s)
+        if request.waits_s:
+            # A long poll is idle on purpose, and would cause ten probes a second.
+            connection.gives_up = None
         reader = connection.reader
         try:
             while not reader.is_whole:

@@ -19,6 +19,8 @@ from ._connections import TICK_S, GivesUp
 _QUIET_S = 0.1
 # The time for each step of a probe: the connection, the handshake and the answer.
 _SILENT_S = 0.14
+# A far gateway gets up to this time instead. One slow connection must not prevent all verdicts.
+_FAR_MAX_S = 0.5
 # After a common pause, one gateway answers first. The others get this time to follow.
 _LEAD_S = 0.06
 
@@ -70,7 +72,7 @@ class Liveness:
                 return True
             if any(other._heard_at > now for other in self.others):
                 lead_s += TICK_S
-            far_s = 1.5 * (self._connect_s_min or 0.0)
+            far_s = min(1.5 * (self._connect_s_min or 0.0), _FAR_MAX_S)
             if waited_s < max(_SILENT_S, far_s) or lead_s < _LEAD_S:
                 return False
             self._silent_at = time.monotonic()
