@@ -98,7 +98,7 @@ fn latest_hosts(view: &ClusterView) -> BTreeMap<NodeId, &str> {
 }
 
 /// The nodes of the host `name` that run and have not joined yet, or else only the node `name`.
-pub(crate) fn waiting(view: &ClusterView, name: NodeId) -> Vec<NodeId> {
+pub fn waiting(view: &ClusterView, name: NodeId) -> Vec<NodeId> {
     let membership = view.membership();
     let named: Vec<_> = view.nodes().filter(|info| is_named_after(info.id, name)).collect();
     let machine = named.first().map(|first| split_address(&first.address).0);

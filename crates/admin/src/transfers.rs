@@ -15,7 +15,12 @@ use crate::text;
 
 /// Asks `node`, or all members, for their transfers.
 pub async fn report(client: &Client, node: Option<NodeId>) -> Result<TransfersReport, AdminError> {
-    let rows = ask(client, &selected(&client.view(), node)?).await;
+    Ok(report_of(client, &selected(&client.view(), node)?).await)
+}
+
+/// Asks these nodes for their transfers.
+pub async fn report_of(client: &Client, nodes: &[NodeId]) -> TransfersReport {
+    let rows = ask(client, nodes).await;
     let busy = rows.iter().flat_map(|row| &row.answer).filter(|reply| reply.to_receive > 0);
     let busy: Vec<NodeId> = busy.map(|reply| reply.node).collect();
     // After the transfers, so that a partition that finishes meanwhile is in one of the answers.
@@ -29,7 +34,7 @@ pub async fn report(client: &Client, node: Option<NodeId>) -> Result<TransfersRe
         let told = progress.iter().filter_map(NodeAnswer::answered).find(|it| it.0 == reply.node);
         NodeTransfers::new(reply, told.map_or(&[], |(_, told)| &told.finished), &sizes)
     };
-    Ok(TransfersReport { nodes: rows.iter().map(|row| row.with(node)).collect() })
+    TransfersReport { nodes: rows.iter().map(|row| row.with(node)).collect() }
 }
 
 /// Asks nodes for their transfers.

@@ -30,7 +30,7 @@ pub(crate) fn selected_host(
     Ok(nodes.map(|node| check_known(view, node)).collect::<Result<_, _>>()?)
 }
 
-/// For a command that reads a single node: says so if `name` is also that of a host with more.
+/// For a command that takes a single node: says so if `name` is also that of a host with more.
 pub(crate) fn note_left_out(view: &ClusterView, name: Option<NodeId>) {
     let Some(name) = name.filter(|name| view.node(name).is_some()) else { return };
     let others = nodes_of(view.membership(), name).into_iter().filter(|node| *node != name);
@@ -49,13 +49,18 @@ pub(crate) struct HostOption {
 }
 
 impl HostOption {
-    /// The nodes of the host, or else `node`, or else all members.
+    /// The nodes of the host, or else `node`, or else all members. Says so if `node` leaves out
+    /// other nodes of its host.
     pub(crate) fn or_node(
         &self,
         view: &ClusterView,
         node: Option<NodeId>,
     ) -> Result<Vec<NodeId>, CliError> {
-        if node.is_some() { Ok(selected(view, node)?) } else { selected_host(view, self.host) }
+        if node.is_none() {
+            return selected_host(view, self.host);
+        }
+        note_left_out(view, node);
+        Ok(selected(view, node)?)
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{HostOption, note_left_out};
+use crate::nodes::HostOption;
 use crate::output;
 use crate::text::{printable, printable_json};
 
@@ -32,7 +32,6 @@ impl Metrics {
         block_on(async {
             let client = self.connection.client().await?;
             let nodes = self.host.or_node(&client.view(), self.node)?;
-            note_left_out(&client.view(), self.node);
             let mut texts = Map::new();
             let mut first_error = None;
             for node in nodes {

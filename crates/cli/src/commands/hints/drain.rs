@@ -17,7 +17,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::json::merged;
 use crate::nodes::{
-    answer_time, ask_each, check_refused, reason, unanswered_json, unanswered_names,
+    answer_time, ask_each, check_refused, reason, selected_host, unanswered_json, unanswered_names,
 };
 use crate::{output, text};
 
@@ -39,10 +39,10 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(5);
 /// that hints may be left there.
 #[derive(Debug, Args)]
 pub(crate) struct Drain {
-    /// The node to which the hints are delivered [default: all nodes]
+    /// The node or host to which the hints are delivered [default: all nodes]
     #[arg(value_name = "TARGET")]
     target: Option<NodeId>,
-    /// Deliver only hints that this node keeps [default: all nodes]
+    /// Deliver only hints that this node or host keeps [default: all nodes]
     #[arg(long, value_name = "NODE", alias = compat::FALLBACK_FLAG)]
     fallback: Option<NodeId>,
     /// Print the result as JSON
@@ -66,12 +66,21 @@ enum End {
 impl Drain {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let fallbacks = fallbacks(&client.view(), self.fallback, self.target)?;
+        let targets = match self.target {
+            Some(_) => selected_host(&client.view(), self.target)?,
+            None => Vec::new(),
+        };
+        let fallbacks = fallbacks(&client.view(), self.fallback, &targets)?;
         let started = Instant::now();
-        let mut progress = Progress::new(self.target, ask_all(&client, &fallbacks).await, started);
-        let busy: Vec<NodeId> =
-            kept(&progress.rows, self.target).iter().map(|kept| kept.fallback).collect();
-        start_delivery(&client, &busy, self.target).await?;
+        let mut progress = Progress::new(&targets, ask_all(&client, &fallbacks).await, started);
+        let mut busy = Vec::from_iter(progress.kept().iter().map(|kept| kept.fallback));
+        busy.dedup();
+        if targets.is_empty() {
+            start_delivery(&client, &busy, None).await?;
+        }
+        for target in &targets {
+            start_delivery(&client, &busy, Some(*target)).await?;
+        }
         let bar = output::progress(progress.before, "{bar:30} {pos}/{len} hints {msg}");
         let timeout = self.connection.timeout().unwrap_or(TIMEOUT);
         let end = loop {
@@ -86,7 +95,8 @@ impl Drain {
         bar.finish_and_clear();
         let took = started.elapsed();
         if self.json {
-            output::json(&compat::extend(Output::HintsDrain, progress.as_json(end, took)))?;
+            let result = progress.as_json(self.target, end, took);
+            output::json(&compat::extend(Output::HintsDrain, result))?;
         }
         progress.problem(end, took).map_or(Ok(()), Err)?;
         if !self.json {
@@ -116,7 +126,8 @@ async fn start_delivery(
 
 /// The progress of the delivery, without I/O.
 struct Progress {
-    target: Option<NodeId>,
+    /// Empty for all nodes.
+    targets: Vec<NodeId>,
     /// The latest answer of each fallback. Nodes that never answered are in here, too.
     rows: Vec<Answer>,
     /// Nodes that answered before and do not answer now, and why.
@@ -130,10 +141,10 @@ struct Progress {
 }
 
 impl Progress {
-    fn new(target: Option<NodeId>, rows: Vec<Answer>, now: Instant) -> Progress {
-        let before = hint_count(&rows, target);
+    fn new(targets: &[NodeId], rows: Vec<Answer>, now: Instant) -> Progress {
+        let before = hint_count(&rows, targets);
         Progress {
-            target,
+            targets: targets.to_vec(),
             rows,
             lost: Vec::new(),
             before,
@@ -141,6 +152,11 @@ impl Progress {
             started: now,
             last_progress: now,
         }
+    }
+
+    /// The hints that are left for the targets.
+    fn kept(&self) -> Vec<Kept<'_>> {
+        kept(&self.rows, &self.targets)
     }
 
     /// Takes newer answers. A node that does not answer counts with its last known hints.
@@ -156,7 +172,7 @@ impl Progress {
             }
         }
         self.rows.sort_by_key(|row| row.node);
-        let left = hint_count(&self.rows, self.target);
+        let left = hint_count(&self.rows, &self.targets);
         if left < self.left {
             self.last_progress = now;
         }
@@ -166,7 +182,7 @@ impl Progress {
     /// Whether to stop waiting, and why.
     fn end(&self, now: Instant, timeout: Duration) -> Option<End> {
         let all_stuck = || {
-            kept(&self.rows, self.target).iter().all(|kept| {
+            self.kept().iter().all(|kept| {
                 !kept.totals.reachable || self.lost.iter().any(|(lost, _)| *lost == kept.fallback)
             })
         };
@@ -187,7 +203,7 @@ impl Progress {
     }
 
     fn unreachable_targets(&self) -> String {
-        let kept = kept(&self.rows, self.target);
+        let kept = self.kept();
         let unreachable = kept.iter().filter(|kept| !kept.totals.reachable);
         let targets: BTreeSet<NodeId> = unreachable.map(|kept| kept.totals.target).collect();
         if targets.is_empty() {
@@ -198,7 +214,10 @@ impl Progress {
     }
 
     fn success(&self, took: Duration) -> String {
-        let to = self.target.map(|target| format!(" to {target}")).unwrap_or_default();
+        let to = match &self.targets[..] {
+            [] => String::new(),
+            targets => format!(" to {}", text::join(targets)),
+        };
         match self.before {
             0 => format!("no hints{to}: nothing to deliver"),
             before => format!(
@@ -226,8 +245,7 @@ impl Progress {
             self.left,
             text::duration(took.as_millis() as u64)
         );
-        let mut reasons: Vec<String> =
-            kept(&self.rows, self.target).iter().map(|kept| self.reason(kept)).collect();
+        let mut reasons: Vec<String> = self.kept().iter().map(|kept| self.reason(kept)).collect();
         if !unanswered.is_empty() {
             reasons.push(format!("{unanswered} did not answer and may keep more"));
         }
@@ -251,12 +269,14 @@ impl Progress {
         format!("{fallback} keeps {} for {}{why}", totals.hints, totals.target)
     }
 
-    fn as_json(&self, end: End, took: Duration) -> Value {
-        let left = kept(&self.rows, self.target)
+    /// `name` is the target as the user has written it.
+    fn as_json(&self, name: Option<NodeId>, end: End, took: Duration) -> Value {
+        let left = self
+            .kept()
             .into_iter()
             .map(|kept| merged(json!({"fallback": kept.fallback}), json!(Target::of(kept.totals))));
         json!({
-            "target": self.target.map(|target| target.to_string()),
+            "target": name,
             "before": self.before,
             "delivered": self.delivered(),
             "left": self.left,
@@ -290,7 +310,7 @@ mod tests {
     #[test]
     fn ends_when_no_hints_are_left() {
         let now = Instant::now();
-        let mut progress = Progress::new(None, n1_for_n3(5, true), now);
+        let mut progress = Progress::new(&[], n1_for_n3(5, true), now);
         assert_eq!(progress.end(now, MINUTE), None);
         progress.update(n1_for_n3(2, true), now + SECOND);
         assert_eq!((progress.end(now + SECOND, MINUTE), progress.delivered()), (None, 3));
@@ -298,7 +318,7 @@ mod tests {
         assert_eq!(progress.end(now + 2 * SECOND, MINUTE), Some(End::Delivered));
         assert!(progress.problem(End::Delivered, SECOND).is_none());
         assert_eq!(progress.success(2 * SECOND), "delivered 5 hints in 2s, none are left");
-        let nothing = Progress::new(Some(id("n3")), n1_for_n3(0, true), now);
+        let nothing = Progress::new(&[id("n3")], n1_for_n3(0, true), now);
         assert_eq!(nothing.end(now, MINUTE), Some(End::Delivered));
         assert_eq!(nothing.success(SECOND), "no hints to n3: nothing to deliver");
     }
@@ -306,7 +326,7 @@ mod tests {
     #[test]
     fn gives_up_without_progress_and_reachable_targets() {
         let now = Instant::now();
-        let mut progress = Progress::new(None, n1_for_n3(5, false), now);
+        let mut progress = Progress::new(&[], n1_for_n3(5, false), now);
         assert_eq!(progress.end(now + 4 * SECOND, MINUTE), None);
         progress.update(n1_for_n3(4, false), now + 4 * SECOND);
         assert_eq!(progress.end(now + 8 * SECOND, MINUTE), None);
@@ -327,7 +347,7 @@ mod tests {
             vec![totals("n3", 2, true, ""), totals("n1", 1, true, "refuses")],
         ));
         rows.push(no_answer("n3"));
-        let mut progress = Progress::new(Some(id("n3")), rows, now);
+        let mut progress = Progress::new(&[id("n3")], rows, now);
         let error = progress.problem(End::Unreachable, 6 * SECOND).unwrap();
         assert_eq!(error.exit(), Exit::Refused);
         assert_eq!(
@@ -342,7 +362,7 @@ mod tests {
         let error = progress.problem(End::Unreachable, 6 * SECOND).unwrap().to_string();
         assert!(error.contains("2 hints delivered, 5 left"), "{error}");
         assert!(error.contains("n1 keeps 5 for n3, but is down"), "{error}");
-        let json = progress.as_json(End::Unreachable, SECOND);
+        let json = progress.as_json(Some(id("n3")), End::Unreachable, SECOND);
         assert_eq!(
             (&json["before"], &json["left"], &json["targets_unreachable"]),
             (&7.into(), &5.into(), &true.into())
@@ -357,7 +377,7 @@ mod tests {
     fn missing_answers_leave_the_result_unknown() {
         let mut rows = n1_for_n3(0, true);
         rows.push(no_answer("n2"));
-        let progress = Progress::new(None, rows, Instant::now());
+        let progress = Progress::new(&[], rows, Instant::now());
         let error = progress.problem(End::Delivered, SECOND).unwrap();
         assert_eq!(error.exit(), Exit::Unknown);
         assert!(error.to_string().contains("n2 did not answer and may keep more"), "{error}");

@@ -11,7 +11,7 @@ use crate::{output, text};
 
 /// `None` if there are no hints.
 pub(super) fn table(membership: &Membership, live: &Live, rows: &[Answer]) -> Option<String> {
-    let all = kept(rows, None);
+    let all = kept(rows, &[]);
     let hosts = hosts::by_zone(membership).into_iter();
     let mut targets = Vec::from_iter(hosts.map(|host| (host.name, host.nodes)));
     // Hints can outlast the membership of their target.

@@ -14,7 +14,7 @@ use dynkv_client::ring::NodeId;
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{NodeAnswer, check_known, selected};
+use crate::nodes::{NodeAnswer, selected_host};
 
 /// Show or deliver hints: writes that nodes keep for others that were out of reach
 ///
@@ -52,33 +52,31 @@ struct Kept<'a> {
     totals: &'a HintTotals,
 }
 
-/// The nodes to ask for hints: `fallback`, or all except `target`, which keeps none for itself.
+/// The nodes to ask for hints: the node or host `fallback`, or else all members.
 fn fallbacks(
     view: &ClusterView,
     fallback: Option<NodeId>,
-    target: Option<NodeId>,
+    targets: &[NodeId],
 ) -> Result<Vec<NodeId>, CliError> {
-    if let Some(target) = target {
-        check_known(view, target)?;
-    }
-    let mut nodes = selected(view, fallback)?;
-    nodes.retain(|node| fallback.is_some() || Some(*node) != target);
+    let mut nodes = selected_host(view, fallback)?;
+    // A single target keeps no hints for itself, but the nodes of a host may for each other.
+    nodes.retain(|node| fallback.is_some() || targets != [*node]);
     Ok(nodes)
 }
 
-/// The hints for `target`, or for all nodes, as far as the fallbacks answered.
-fn kept(rows: &[Answer], target: Option<NodeId>) -> Vec<Kept<'_>> {
+/// The hints for `targets`, as far as the fallbacks answered. Without targets, all hints.
+fn kept<'a>(rows: &'a [Answer], targets: &[NodeId]) -> Vec<Kept<'a>> {
     let answered = rows.iter().filter_map(NodeAnswer::answered);
     let all = answered
         .flat_map(|(fallback, reply)| reply.totals.iter().map(move |totals| (fallback, totals)));
-    all.filter(|(_, totals)| target.is_none_or(|only| only == totals.target))
+    all.filter(|(_, totals)| targets.is_empty() || targets.contains(&totals.target))
         .map(|(fallback, totals)| Kept { fallback, totals })
         .collect()
 }
 
-/// The number of hints for `target`, or for all nodes.
-fn hint_count(rows: &[Answer], target: Option<NodeId>) -> u64 {
-    kept(rows, target).iter().map(|kept| kept.totals.hints).fold(0, u64::saturating_add)
+/// The number of hints that [`kept`] finds.
+fn hint_count(rows: &[Answer], targets: &[NodeId]) -> u64 {
+    kept(rows, targets).iter().map(|kept| kept.totals.hints).fold(0, u64::saturating_add)
 }
 
 #[cfg(test)]
@@ -122,7 +120,8 @@ mod tests {
             no_answer("n2"),
             answer_with("n3", vec![totals("n2", 4, true, "")]),
         ];
-        let count = |target| hint_count(&rows, target);
-        assert_eq!((count(None), count(Some(id("n2"))), count(Some(id("n1")))), (7, 5, 0));
+        assert_eq!(hint_count(&rows, &[]), 7);
+        assert_eq!(hint_count(&rows, &[id("n1")]), 0);
+        assert_eq!(hint_count(&rows, &[id("n1"), id("n2")]), 5);
     }
 }

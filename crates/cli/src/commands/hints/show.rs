@@ -16,7 +16,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::json::of_key;
 use crate::nodes::{
-    NodeAnswer, answer_time, note_left_out, selected, selected_host, unanswered_json,
+    NodeAnswer, answer_time, check_known, note_left_out, selected_host, unanswered_json,
     unanswered_names,
 };
 use crate::{output, text};
@@ -33,7 +33,7 @@ pub(crate) struct Show {
     /// The node or host for which the hints are kept
     #[arg(value_name = "TARGET")]
     target: NodeId,
-    /// Show only hints that this node keeps [default: all nodes]
+    /// Show only hints that this node or host keeps [default: all nodes]
     #[arg(long, value_name = "NODE", alias = compat::FALLBACK_FLAG)]
     fallback: Option<NodeId>,
     /// How many to show
@@ -60,19 +60,17 @@ impl Show {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
         let view = client.view();
-        note_left_out(&view, self.fallback);
-        let (targets, fallbacks) = match selected_host(&view, Some(self.target))? {
-            // The nodes of a host may keep hints for each other.
-            host if !self.json && host != [self.target] => (host, selected(&view, self.fallback)?),
-            _ => {
-                note_left_out(&view, Some(self.target));
-                (vec![self.target], fallbacks(&view, self.fallback, Some(self.target))?)
-            }
+        let targets = if self.json {
+            note_left_out(&view, Some(self.target));
+            vec![check_known(&view, self.target)?]
+        } else {
+            selected_host(&view, Some(self.target))?
         };
+        let fallbacks = fallbacks(&view, self.fallback, &targets)?;
         let mut rows = ask_all(&client, &fallbacks).await;
-        let total: u64 = targets.iter().map(|target| hint_count(&rows, Some(*target))).sum();
+        let total = hint_count(&rows, &targets);
         let limit = self.limit as usize;
-        let all = targets.iter().flat_map(|target| kept(&rows, Some(*target)));
+        let all = kept(&rows, &targets).into_iter();
         let mut pages = Vec::from_iter(all.map(|it| Pages::of(it.fallback, it.totals.target)));
         let mut shown = Vec::new();
         while shown.len() < limit {

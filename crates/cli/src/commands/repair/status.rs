@@ -8,7 +8,7 @@ use super::{RepairsReport, as_table, ask_repairs};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{HostOption, note_left_out};
+use crate::nodes::HostOption;
 use crate::output;
 
 /// Show the state of repairs: the current one, or the latest since a node's start
@@ -33,7 +33,6 @@ impl Status {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
         let nodes = self.host.or_node(&client.view(), self.node)?;
-        note_left_out(&client.view(), self.node);
         let rows = ask_repairs(&client, &nodes).await;
         if self.json {
             output::json(&json!(RepairsReport::of(&rows)))?;

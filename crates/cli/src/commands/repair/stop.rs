@@ -41,17 +41,18 @@ impl Stop {
             let runs: Vec<_> = rows.iter().map(|row| row.with(|reply| reply.run.clone())).collect();
             output::json(&json!(RepairsReport::of(&runs)))?;
         } else {
-            output::line(summary(&rows))?;
+            output::line(summary(&rows, self.node))?;
         }
         check_answered(&rows, "go on with a repair")
     }
 }
 
-fn summary(rows: &[NodeAnswer<StopRepairReply>]) -> String {
+fn summary(rows: &[NodeAnswer<StopRepairReply>], only: Option<NodeId>) -> String {
     let stopped = rows.iter().filter_map(NodeAnswer::answered).filter(|(_, reply)| reply.stopped);
     let stopped = text::join(stopped.map(|(node, _)| node));
     if stopped.is_empty() {
-        "no repair was running".into()
+        let at = only.map(|node| format!(" at the node {node}")).unwrap_or_default();
+        format!("no repair was running{at}")
     } else {
         format!("stopped the repair at {stopped}; anti-entropy goes on by itself")
     }

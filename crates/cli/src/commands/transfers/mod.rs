@@ -5,18 +5,19 @@ mod limit;
 mod pace;
 
 use clap::{Args, Subcommand};
+use dynkv_admin::hosts::{nodes_of, waiting};
 use dynkv_admin::live::Live;
-use dynkv_admin::transfers::{NodeTransfers, Transfer, ask, lost_text, report};
-use dynkv_client::Client;
+use dynkv_admin::transfers::{NodeTransfers, Transfer, ask, lost_text, report_of};
 use dynkv_client::proto::TransferState;
 use dynkv_client::ring::NodeId;
+use dynkv_client::{Client, ClusterView};
 use serde_json::json;
 
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{
-    ANSWER_WITHIN, NodeAnswer, ask_each, explain_slow, note_left_out, reason, short_row,
+    ANSWER_WITHIN, NodeAnswer, ask_each, explain_slow, reason, selected_host, short_row,
 };
 use crate::watch::Watch;
 use crate::{output, text};
@@ -34,7 +35,7 @@ use crate::{output, text};
 pub(crate) struct Transfers {
     #[command(subcommand)]
     command: Option<TransfersCommand>,
-    /// The node to ask [default: all nodes]
+    /// The node or host to ask [default: all nodes]
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,
     /// Show a line for each pair of nodes in a terminal, also if there are many
@@ -66,17 +67,20 @@ impl Transfers {
 
     async fn show(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        note_left_out(&client.view(), self.node);
         let page = async || {
+            let report = async || {
+                let nodes = selected_nodes(&client.view(), self.node)?;
+                Ok::<_, CliError>(report_of(&client, &nodes).await)
+            };
             if self.json {
-                return Ok(json!(report(&client, self.node).await?).to_string());
+                return Ok(json!(report().await?).to_string());
             }
             // Before the report, so that a node that joins meanwhile is in one of the answers.
             let waiting = waiting_to_join(&client).await;
             if !output::is_for_people() {
-                return Ok(as_text(&report(&client, self.node).await?.nodes, &waiting));
+                return Ok(as_text(&report().await?.nodes, &waiting));
             }
-            let (report, live) = tokio::join!(report(&client, self.node), Live::take(&client));
+            let (report, live) = tokio::join!(report(), Live::take(&client));
             let mut rows = report?.nodes;
             explain_slow(&live, &mut rows);
             let mut lines = vec![as_text(&rows, &waiting)];
@@ -91,6 +95,17 @@ impl Transfers {
         };
         self.watch.print(page).await
     }
+}
+
+/// Like [`selected_host`], with the nodes of the host that have not joined yet. They will receive
+/// partitions, and need their limit before that.
+fn selected_nodes(view: &ClusterView, name: Option<NodeId>) -> Result<Vec<NodeId>, CliError> {
+    let of_host = |name| [nodes_of(view.membership(), name), waiting(view, name)].concat();
+    let mut nodes = name.map(of_host).unwrap_or_default();
+    nodes.retain(|node| view.node(node).is_some());
+    nodes.sort();
+    nodes.dedup();
+    if nodes.is_empty() { selected_host(view, name) } else { Ok(nodes) }
 }
 
 /// The running nodes that have contacted the cluster, but have never been members.

@@ -5,14 +5,11 @@ use dynkv_client::ring::NodeId;
 use dynkv_node::BACKGROUND_SHARE_PERCENT;
 use serde_json::json;
 
-use super::ask;
+use super::{ask, selected_nodes};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{
-    NodeAnswer, answer_time, ask_each, check_answered, check_refused, note_left_out, reason,
-    selected,
-};
+use crate::nodes::{NodeAnswer, answer_time, ask_each, check_answered, check_refused, reason};
 use crate::output;
 
 /// Set how much of its time each node spends on transfers and repairs, or show it
@@ -27,7 +24,7 @@ pub(crate) struct Pace {
     /// `gentle`, `normal`, `fast`, or 1 to 100 percent [default: show the shares]
     #[arg(value_name = "PACE", value_parser = parse_pace)]
     percent: Option<u8>,
-    /// The node to change [default: all nodes]
+    /// The node or host to change [default: all nodes]
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,
     /// Print the shares as JSON
@@ -52,8 +49,7 @@ fn parse_pace(text: &str) -> Result<u8, String> {
 impl Pace {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let nodes = selected(&client.view(), self.node)?;
-        note_left_out(&client.view(), self.node);
+        let nodes = selected_nodes(&client.view(), self.node)?;
         let rows: Vec<NodeAnswer<u8>> = match self.percent {
             Some(percent) => {
                 let within = answer_time(&client);
