@@ -4,28 +4,27 @@ use clap::Args;
 use dynkv_client::ring::NodeId;
 use serde_json::json;
 
-use super::ask;
+use super::{ask, selected_nodes};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{
-    NodeAnswer, answer_time, ask_each, check_answered, check_refused, note_left_out, reason,
-    selected,
-};
+use crate::nodes::{NodeAnswer, answer_time, ask_each, check_answered, check_refused, reason};
 use crate::text::parse_rate;
 use crate::{output, text};
 
 /// Limit the bytes per second that each node receives in transfers, or show the limits
 ///
-/// The limit applies at once and until the node is restarted. It is seldom needed: transfers give
-/// way to requests of clients by themselves. The last part of a partition's transfer is never
-/// slowed down, because requests wait for it. Setting a limit needs an admin's certificate.
+/// The limit applies at once and until the node is restarted. A node that joins later does not
+/// adopt it: name that node with --node, which works as soon as it runs. A limit is seldom needed:
+/// transfers give way to requests of clients by themselves. The last part of a partition's transfer
+/// is never slowed down, because requests wait for it. Setting a limit needs an admin's
+/// certificate.
 #[derive(Debug, Args)]
 pub(crate) struct Limit {
     /// For example 8MiB, or `none` for no limit [default: show the limits]
     #[arg(value_name = "RATE", value_parser = parse_limit)]
     limit: Option<NewLimit>,
-    /// The node to limit [default: all nodes]
+    /// The node or host to limit [default: all members]
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,
     /// Print the limits as JSON
@@ -51,8 +50,7 @@ fn parse_limit(text: &str) -> Result<NewLimit, String> {
 impl Limit {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        let nodes = selected(&client.view(), self.node)?;
-        note_left_out(&client.view(), self.node);
+        let nodes = selected_nodes(&client.view(), self.node)?;
         let rows: Vec<NodeAnswer<Option<u64>>> = match self.limit {
             Some(NewLimit(limit)) => {
                 let within = answer_time(&client);
@@ -70,6 +68,11 @@ impl Limit {
             output::json(&json!({"nodes": nodes.collect::<Vec<_>>()}))?;
         } else {
             output::line(as_table(&rows))?;
+        }
+        if let (Some(NewLimit(Some(_))), None) = (self.limit, self.node) {
+            output::note(
+                "a host that joins later does not adopt this limit: once it runs, repeat this command with --node HOST",
+            );
         }
         self.limit.map_or(Ok(Exit::Ok), |_| check_answered(&rows, "have the old limit"))
     }
