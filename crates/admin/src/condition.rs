@@ -14,7 +14,8 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 
 use crate::live::State;
-use crate::nodes::{NodeStatus, PeerState, Round, glance_time, peer_state};
+use crate::nodes::{NodeStatus, PeerState, Round, glance_time, peer_state, successor};
+use crate::sides::Sides;
 
 /// A running node gossips with some other node each second.
 const HEARD_WITHIN: Duration = Duration::from_millis(1500);
@@ -45,7 +46,7 @@ pub enum Condition {
     Refilling,
     /// Its disk is full, hangs or has failed.
     DiskFault,
-    /// It answers this client, but reaches no other host.
+    /// It answers this client, but reaches no other host, or is on the smaller side of a split.
     CutOff,
     /// It answers, but serves no requests.
     NotServing,
@@ -78,7 +79,12 @@ impl Condition {
 
     /// The condition of the node in `row`, as far as the statuses of all `rows` tell it. They do
     /// not tell whether it is joining or refilling.
-    pub(crate) fn of(membership: &Membership, row: &NodeStatus, rows: &[NodeStatus]) -> Condition {
+    pub(crate) fn of(
+        membership: &Membership,
+        row: &NodeStatus,
+        rows: &[NodeStatus],
+        sides: &Sides,
+    ) -> Condition {
         let Ok(status) = &row.answer else {
             return if is_late(row, rows) { Condition::Slow } else { Condition::Down };
         };
@@ -89,16 +95,12 @@ impl Condition {
             both.is_some_and(|(one, other)| one.member.shares_host_with(&other.member))
         };
         let others = answers(rows).filter(|other| other.node.id != node && !shares_host(other));
-        let others = Vec::from_iter(others);
-        let missed = status.peers.iter().filter(|peer| !peer.connected && peer.suspected);
-        let missed = BTreeSet::from_iter(missed.map(|peer| peer.id));
         // Round trips to other regions are long anyway.
         let regions = membership.regions();
-        let mut near = others.clone();
-        near.retain(|other| regions.of(&other.node.id) == regions.of(&node));
+        let near = Vec::from_iter(others.filter(|it| regions.of(&it.node.id) == regions.of(&node)));
         if !status.serving {
             Condition::NotServing
-        } else if !others.is_empty() && others.iter().all(|it| missed.contains(&it.node.id)) {
+        } else if sides.is_cut_off(&node) {
             Condition::CutOff
         } else if !status.disk_problem.is_empty() {
             Condition::DiskFault
@@ -151,7 +153,7 @@ pub(crate) fn is_silence(error: &Error) -> bool {
         Error::Connect { .. }
             | Error::Unknown { .. }
             | Error::NotDone { code: FailureCode::Timeout | FailureCode::Overloaded, .. }
-    )
+    ) || successor(error).is_some()
 }
 
 /// Whether the node of `row` has not answered in time, although other nodes reach it.
@@ -254,7 +256,8 @@ mod tests {
             },
         }));
         let membership = Membership::fold(&history);
-        rows.iter().map(|row| Condition::of(&membership, row, &rows)).collect()
+        let sides = Sides::of(&membership, &rows);
+        rows.iter().map(|row| Condition::of(&membership, row, &rows, &sides)).collect()
     }
 
     #[test]

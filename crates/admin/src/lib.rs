@@ -22,6 +22,7 @@ pub mod repairs;
 mod report;
 pub mod restart;
 pub mod ring;
+mod sides;
 mod sizes;
 pub mod snapshots;
 pub mod status;

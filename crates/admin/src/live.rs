@@ -1,15 +1,18 @@
 //! Which members are up, and which copies they hold at the moment.
+//!
+//! `dyn status`, `dyn ring show`, `dyn diag` and the console take both from [`Live`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_client::proto::{Holder, Holdings};
-use dynkv_client::ring::{Membership, NodeId, PartitionId};
+use dynkv_client::ring::{Membership, NodeId, PartitionId, Ring};
 use dynkv_client::{Client, ClusterView};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::condition::{Condition, ask_witnesses, newcomers};
 use crate::nodes::{NodeStatus, PeerState, Round, glance_time, members, peer_state};
+use crate::sides::Sides;
 use crate::{regions, text};
 
 /// The state of a member for scripts: a coarser [`Condition`]. Greater is worse.
@@ -23,7 +26,7 @@ pub enum State {
     Refilling,
     /// Its disk is full, hangs or has failed.
     DiskFault,
-    /// It answers this client, but reaches no other host.
+    /// It answers this client, but reaches no other host, or is on the smaller side of a split.
     CutOff,
     /// It answers, but serves no requests.
     NotServing,
@@ -61,6 +64,7 @@ pub struct Live {
     pub holders: Vec<Option<Vec<NodeId>>>,
     /// The regions that do not answer or do not reach each other, as a sentence.
     pub separation: Option<String>,
+    pub(crate) sides: Sides,
 }
 
 impl Live {
@@ -99,9 +103,11 @@ impl Live {
             receivers.extend(arriving);
         }
         let newcomers = newcomers(view);
+        let sides = Sides::of(membership, rows);
         let condition = |node: &NodeId| {
             let row = rows.iter().find(|row| row.info.id == *node);
-            let by_status = row.map_or(Condition::Down, |row| Condition::of(membership, row, rows));
+            let by_status =
+                row.map_or(Condition::Down, |row| Condition::of(membership, row, rows, &sides));
             let by_holdings = if holdings.reply(node).is_some_and(|it| it.is_refilling) {
                 Condition::Refilling
             } else if newcomers.contains(node) && receivers.contains(node) {
@@ -121,6 +127,7 @@ impl Live {
             disk_bytes: answers.map(|status| (status.node.id, status.disk_bytes)).collect(),
             holders,
             separation: Separation::of(membership, rows).text(),
+            sides,
         }
     }
 
@@ -143,10 +150,45 @@ impl Live {
         self.states.get(node).copied().unwrap_or(State::Down)
     }
 
-    /// The holders of a partition that serve, and that the others reach.
+    /// The holders of a partition that serve, and that the others reach. While regions are cut off
+    /// from each other, only the side with the most holders counts.
     pub fn copies(&self, partition: PartitionId) -> Option<usize> {
         let holders = self.holders.get(partition.0 as usize)?.as_ref()?;
-        Some(holders.iter().filter(|node| self.state(node) < State::CutOff).count())
+        let in_reach = || holders.iter().filter(|node| self.state(node) < State::CutOff);
+        let beside = |one| in_reach().filter(|other| !self.sides.divides(one, other)).count();
+        Some(in_reach().map(beside).max().unwrap_or(0))
+    }
+
+    /// The partitions with fewer [`copies`](Live::copies) than `ring` plans, by that number.
+    pub fn lacking(&self, ring: &Ring) -> BTreeMap<usize, Vec<u32>> {
+        let mut lacking: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
+        for partition in ring.partitions().ids() {
+            let planned = ring.homes(partition).len();
+            if let Some(copies) = self.copies(partition).filter(|copies| *copies < planned) {
+                lacking.entry(copies).or_default().push(partition.0);
+            }
+        }
+        lacking
+    }
+
+    /// A line for each entry of [`lacking`](Live::lacking):
+    /// `64 partitions with 1 of 3 copies in reach`.
+    pub fn shortages(&self, ring: &Ring) -> Vec<String> {
+        let planned = ring.homes(PartitionId(0)).len();
+        let line = |(copies, partitions): (usize, Vec<u32>)| {
+            let partitions = text::count(partitions.len() as u64, "partition");
+            format!("{partitions} with {copies} of {planned} copies in reach")
+        };
+        self.lacking(ring).into_iter().map(line).collect()
+    }
+
+    /// The number of partitions of whose holders at most half are in reach.
+    pub(crate) fn without_majority(&self) -> u64 {
+        let lacks_majority = |(partition, holders): &(u32, &Option<Vec<NodeId>>)| {
+            let known = holders.as_ref().zip(self.copies(PartitionId(*partition)));
+            known.is_some_and(|(all, copies)| copies < all.len() && 2 * copies <= all.len())
+        };
+        (0..).zip(&self.holders).filter(lacks_majority).count() as u64
     }
 
     /// A line for each fault, the worst first, with its members: `down: n1, n2`.
@@ -155,7 +197,28 @@ impl Live {
             return vec!["no node answers: this machine may be overloaded or cut off".into()];
         }
         let faults = self.conditions.values().filter(|it| **it >= Condition::Slow);
-        BTreeSet::from_iter(faults).into_iter().rev().filter_map(|it| self.names(*it)).collect()
+        let mut lines = Vec::new();
+        for fault in BTreeSet::from_iter(faults).into_iter().rev() {
+            match fault {
+                Condition::CutOff => lines.extend(self.cuts()),
+                _ => lines.extend(self.names(*fault)),
+            }
+        }
+        lines.extend(self.sides.gaps_text());
+        lines
+    }
+
+    /// A line for each side that is cut off, up to four: `n1, n2: cut off from n3, n4, n5`.
+    fn cuts(&self) -> Vec<String> {
+        const SIDES_MAX: usize = 4;
+        let mut sides: BTreeMap<String, Vec<&NodeId>> = BTreeMap::new();
+        for (node, _) in self.conditions.iter().filter(|(_, it)| **it == Condition::CutOff) {
+            sides.entry(self.sides.cut_text(node)).or_default().push(node);
+        }
+        if sides.len() > SIDES_MAX {
+            return Vec::from_iter(self.names(Condition::CutOff));
+        }
+        sides.into_iter().map(|(cut, nodes)| format!("{}: {cut}", text::some(nodes))).collect()
     }
 
     /// What moves: `189 partitions on the move (joining: n4)`. `None` if nothing does.

@@ -5,8 +5,8 @@ use std::future::{IntoFuture, pending};
 use std::pin::Pin;
 use std::time::Duration;
 
-use dynkv_client::net::ConnectError;
 use dynkv_client::net::slack::slack;
+use dynkv_client::net::{CertificateError, ConnectError};
 use dynkv_client::proto::{FailureCode, Holdings, NodeInfo, PeerStatus, RunState, StatusReply};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error, net};
@@ -298,6 +298,9 @@ pub fn unanswered<T>(answers: &[NodeAnswer<T>]) -> Vec<(NodeId, &Error)> {
 
 /// Why a node did not answer. The addresses that were tried are left to `--json`.
 pub fn reason(error: &Error) -> String {
+    if let Some(other) = successor(error) {
+        return lost_address(other);
+    }
     match error {
         Error::Connect { message } if is_failed_lookup(message) => {
             "is down, or cannot be reached from here: the lookup of its name fails".into()
@@ -321,6 +324,21 @@ pub fn reason(error: &Error) -> String {
         },
         other => other.to_string(),
     }
+}
+
+/// The other node that has answered at the address of a node.
+pub(crate) fn successor(error: &Error) -> Option<NodeId> {
+    let Error::Certificate { problem, .. } = error else { return None };
+    match &**problem {
+        ConnectError::Certificate {
+            problem: CertificateError::WrongNode { found, .. }, ..
+        } => Some(*found),
+        _ => None,
+    }
+}
+
+pub(crate) fn lost_address(successor: NodeId) -> String {
+    format!("is down, and {successor} has its address")
 }
 
 /// Whether an error is about the lookup of a host name. Nodes report their errors only as text.

@@ -11,6 +11,7 @@ use crate::condition::{Condition, ask_witnesses};
 use crate::live::Live;
 use crate::nodes::{ANSWER_WITHIN, NodeStatus, PeerState, ask_status, peer_state};
 use crate::report::reports;
+use crate::sides::Sides;
 use crate::{features, hosts, regions, text};
 
 /// Asks all members for their state.
@@ -47,17 +48,17 @@ reports! {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         regions: Vec<regions::Region> = regions::all(view.membership()),
         /// The members.
-        nodes: Vec<Node> = rows.iter().map(|row| Node::of(view, row, rows)).collect(),
+        nodes: Vec<Node> = nodes(view, rows),
     }
 
     /// One member.
-    pub struct Node, fn of(view: &ClusterView, row: &NodeStatus, rows: &[NodeStatus]) {
+    pub struct Node, fn of(view: &ClusterView, row: &NodeStatus, condition: Condition) {
         /// Its id.
         node: NodeId = row.info.id,
         /// Its address.
         address: String = row.info.address.clone(),
         /// How it is doing, by its own answer and those of the others.
-        condition: Condition = Condition::of(view.membership(), row, rows),
+        condition: Condition = condition,
         /// Its state, or why it did not answer.
         #[serde(flatten, serialize_with = "crate::report::answer")]
         answer: Result<State, Error> =
@@ -153,6 +154,12 @@ reports! {
         /// The whole days that are left; less than 0 once it has expired.
         days: i64 = days_until(expiry_s),
     }
+}
+
+fn nodes(view: &ClusterView, rows: &[NodeStatus]) -> Vec<Node> {
+    let sides = Sides::of(view.membership(), rows);
+    let condition = |row| Condition::of(view.membership(), row, rows, &sides);
+    rows.iter().map(|row| Node::of(view, row, condition(row))).collect()
 }
 
 fn days_until(expiry_s: u64) -> i64 {

@@ -99,10 +99,6 @@ export function stateOf({ node, seen, members }) {
     if (simulated === "paused") return ["bad", "paused"];
     if (simulated === "stopped") return ["bad", "stopped"];
     if (seen.isNew) return ["fair", "new"];
-    if (seen.serving && cluster.playground) {
-        if (isCutOff(node)) return CONDITIONS.cut_off;
-        if (cluster.playground.slow.some((other) => other.node === node)) return CONDITIONS.slow;
-    }
     return CONDITIONS[seen.condition] ?? ["fair", seen.condition];
 }
 
@@ -144,14 +140,6 @@ export function areApart(some, others) {
         const lost = strangers(node);
         return far.every((other) => lost.includes(other));
     });
-}
-
-/** Whether most of the other nodes of its region have no connection to `node`. */
-function isCutOff(node) {
-    const region = cluster.ring.regions?.find(({ nodes }) => nodes.includes(node));
-    const isNear = (other) => !region || region.nodes.includes(other);
-    const lost = strangers(node).filter(isNear).length;
-    return lost > 0 && lost * 2 > settled().filter((it) => isNear(it.node)).length - 1;
 }
 
 /** The hints that other nodes keep for `node`, or for all nodes. */

@@ -33,6 +33,7 @@ const some = (nodes) =>
 function card(member, top) {
     const { node, address, zone, region, seen } = member;
     const cuts = strangers(node);
+    const delay = cluster.playground?.slow.find((other) => other.node === node);
     return h(
         "section",
         { class: "card", "data-key": node, "aria-labelledby": `node-${node}` },
@@ -46,6 +47,7 @@ function card(member, top) {
                 region && `region ${region}`,
                 zone !== "default" && `zone ${zone}`,
                 seen.answers && `up for ${duration(seen.uptime_ms)}`,
+                delay && `delayed by ${delay.by_ms} ms`,
             ]
                 .filter(Boolean)
                 .join(" · "),

@@ -44,7 +44,8 @@ async function find(redraw) {
 export function render(redraw) {
     find(redraw);
     const all = members();
-    const down = all.filter((member) => stateOf(member)[0] === "bad").map(({ node }) => node);
+    const isOut = (member) => stateOf(member)[0] === "bad" || member.seen.condition === "cut_off";
+    const down = all.filter(isOut).map(({ node }) => node);
     const mark = view.pointed ?? view.place?.partition;
     const choose = (host) => () => {
         view.chosen = view.chosen === host ? null : host;
@@ -84,7 +85,7 @@ export function render(redraw) {
                     "Sort partitions by replicas, not by position",
                 ),
             ),
-            h("div", {}, troubleFirst(rows, draw, noun), moves(), finder()),
+            h("div", {}, troubleFirst(rows, draw, noun), shortages(), moves(), finder()),
         ),
     ];
 }
@@ -148,6 +149,12 @@ function table(all, shown, { choose, noun }, label = sentence(`${noun}s of the r
             h("tbody", {}, shown.map(row)),
         ),
     );
+}
+
+function shortages() {
+    const { shortages: lines = [] } = cluster.problems;
+    const items = lines.map((line) => h("li", {}, line));
+    return items.length > 0 && h("ul", { "aria-label": "Missing copies" }, items);
 }
 
 function moves() {

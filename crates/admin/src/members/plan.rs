@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use dynkv_client::Client;
-use dynkv_client::ring::{self, Change, NodeId, Plan, PlanError, PlannedShare, Status};
+use dynkv_client::ring::{
+    self, Change, IgnoredReason, NodeId, Plan, PlanError, PlannedShare, Status,
+};
 use serde::Serialize;
 
 use super::apply::Order;
-use super::changes::Changes;
+use super::changes::{Changes, Setting};
 use super::risk::{Risk, check_copies};
 use crate::error::AdminError;
 use crate::nodes::{ANSWER_WITHIN, NodeStatus, ask_status, check_founded, holdings};
@@ -85,16 +87,24 @@ pub async fn plan_hosts(
 pub(super) fn make(client: &Client, changes: &Changes) -> Result<Plan, AdminError> {
     check_founded(client)?;
     let view = client.view();
-    let changes = changes.resolve(view.membership())?;
-    let plan = Plan::new(view.history(), changes).map_err(refusal)?;
+    let entries = changes.resolve(view.membership())?;
+    let plan = Plan::new(view.history(), entries).map_err(|error| refusal(&error, changes))?;
     let refused = |why: String| AdminError::Refused(format!("this plan is not possible: {why}"));
     view.features().check(&plan).map_err(|off| refused(off.to_string()))?;
     view.buckets().check_plan(&plan).map_err(|lost| refused(lost.to_string()))?;
     Ok(plan)
 }
 
-fn refusal(error: PlanError) -> AdminError {
-    let text = format!("this plan is not possible: {error}");
+fn refusal(error: &PlanError, changes: &Changes) -> AdminError {
+    let mut text = format!("this plan is not possible: {error}");
+    if let PlanError::Node { node, reason: IgnoredReason::AlreadyMember } = error
+        && let Some(Setting(old, _)) = changes.replace.iter().find(|it| it.1.node == *node)
+        && old != node
+    {
+        text = format!(
+            "this plan is not possible, because {node} is a member already. If {old} is gone for good, plan `--remove {old}` instead, and if it still runs, `--leave {old}`"
+        );
+    }
     match error {
         // The request is wrong. All other errors come from the state of the cluster.
         PlanError::NoChanges | PlanError::Invalid(_) | PlanError::Node { .. } => {

@@ -18,9 +18,11 @@ const FULL_PERCENT: u64 = 80;
 /// Hints are delivered within seconds after their target is back. Older ones are a problem.
 const HINT_AGE_MS_MAX: u64 = 10 * 60 * 1000;
 
-/// Partitions without a reachable majority of replicas. The nodes count them, because only they
-/// know the replicas of partitions that are moving.
+/// Partitions without a reachable majority of replicas. The nodes decide whether there are any,
+/// because they also consider lost disks and regional quorums. If the holders in reach show some,
+/// their number `shown` counts, so that it is the same in all views.
 pub(super) fn of_partitions(
+    shown: Option<u64>,
     rows: &[NodeStatus],
     health: &[NodeAnswer<HealthReply>],
 ) -> Option<Problem> {
@@ -30,6 +32,7 @@ pub(super) fn of_partitions(
     let lost = serving.map(|(_, health)| health.partitions_without_majority);
     // Take the minimum, because a node that is cut off reaches fewer replicas than clients do.
     let lost = lost.min().filter(|lost| *lost > 0)?;
+    let lost = shown.filter(|shown| *shown > 0).unwrap_or(lost);
     let silent =
         rows.iter().filter(|row| !matches!(row.answer, Ok(_) | Err(Error::Protocol { .. })));
     let silent = text::join(silent.map(|row| row.info.id));
@@ -243,7 +246,7 @@ mod tests {
                     HealthReply { partitions_without_majority: lost.into(), ..health(0, 0, 0) },
                 )
             });
-            of_partitions(&nodes.map(row), &metrics.collect::<Vec<_>>())
+            of_partitions(None, &nodes.map(row), &metrics.collect::<Vec<_>>())
         };
         assert_eq!(check(&["n3"], [0, 0, 9]), None);
         // n1 is cut off, but clients reach the others.

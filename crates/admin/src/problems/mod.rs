@@ -4,6 +4,7 @@
 //! and `GET /v1/problems` show the same ones.
 
 mod access;
+mod apart;
 mod backups;
 mod data;
 mod disks;
@@ -123,6 +124,9 @@ reports! {
         /// The partitions that move, and why, for people. A move is no problem.
         #[serde(skip_serializing_if = "Option::is_none")]
         movement: Option<String> = survey.live.movement(),
+        /// How many partitions have how many copies in reach, for people. Empty if none lacks any.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        shortages: Vec<String> = survey.live.shortages(survey.view.ring()),
     }
 }
 
@@ -131,18 +135,26 @@ pub async fn report(client: &Client) -> Diagnosis {
     Diagnosis::of(client, &Survey::take_all(client).await)
 }
 
+/// The problems of single nodes, which `dyn status` shows beside them.
+pub fn of_members(Survey { view, status, health, live, .. }: &Survey) -> Vec<Problem> {
+    let mut problems = of_nodes(view.digest(), view.features(), status, health);
+    problems.extend(of_slow(live, status));
+    apart::explain(live, status, &mut problems);
+    problems
+}
+
 fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     let Survey { view, status, health, hints, transfers, redundancy, .. } = survey;
     let mut problems = disks::of_disks(redundancy);
     let disks_are_missing = problems.iter().any(|problem| problem.severity == Severity::Critical);
     problems.extend(disks::of_missed(survey.holdings.missed_disks()));
     problems.extend(removed::of_removed(survey));
-    problems.extend(of_nodes(view.digest(), view.features(), status, health));
-    problems.extend(of_slow(&survey.live, status));
+    problems.extend(of_members(survey));
     if view.membership().is_founded() {
         let quorums = survey.holdings.write_quorums();
         problems.extend(nodes::of_writes(status, &quorums, |it| survey.holdings.count_hosts(it)));
-        problems.extend(data::of_partitions(status, health));
+        let shown = view.membership().regions().is_empty().then(|| survey.live.without_majority());
+        problems.extend(data::of_partitions(shown, status, health));
         problems.extend(quorums::of_regions(survey));
         problems.extend(quorums::of_seals(survey));
         problems.extend(quorums::of_small_regions(view));

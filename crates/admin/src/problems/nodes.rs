@@ -10,11 +10,12 @@ use super::Severity::{Advice, Warning};
 use super::{Problem, Severity};
 use crate::condition::{Condition, is_late, is_missed, is_silence};
 use crate::features::{self, NodeFeatures};
-use crate::hosts::stem;
+use crate::hosts::{is_named_after, stem};
 use crate::live::Live;
 use crate::members::spec::split_address;
 use crate::nodes::{
-    NodeAnswer, NodeStatus, PeerState, is_failed_lookup, needs_certificate, peer_state, reason,
+    NodeAnswer, NodeStatus, PeerState, is_failed_lookup, lost_address, needs_certificate,
+    peer_state, reason, successor,
 };
 use crate::survey::from_sentence;
 use crate::text;
@@ -134,6 +135,9 @@ fn of_silence(row: &NodeStatus, error: &Error, rows: &[NodeStatus]) -> Problem {
     if is_late(row, rows) {
         return of_late(row, lacks_name, rows);
     }
+    if let Some(new) = successor(error) {
+        return of_lost_address(node, new, rows);
+    }
     if is_silence(error) && !lacks_name && rows.iter().all(|row| row.answer.is_err()) {
         let text = "is down, or cannot be reached from here";
         let help = "no node answers, so first check the load and the network of this machine";
@@ -155,6 +159,26 @@ fn of_silence(row: &NodeStatus, error: &Error, rows: &[NodeStatus]) -> Problem {
         _ => ("node_down", start.into()),
     };
     Problem::of(Warning, code, node, reason(error), help)
+}
+
+/// A node at whose address the node `new` answers.
+fn of_lost_address(node: NodeId, new: NodeId, rows: &[NodeStatus]) -> Problem {
+    // One plan replaces all nodes of a host, and names the hosts by their first nodes.
+    let hosts = rows.iter().filter(|row| is_named_after(node, row.info.id)).find_map(|row| {
+        let first = successor(row.answer.as_ref().err()?)?;
+        is_named_after(new, first).then_some((row.info.id, first))
+    });
+    let (old, new) = hosts.unwrap_or((node, new));
+    let mut help = "start it at another address".to_owned();
+    if rows.iter().any(|row| row.answer.is_ok()) && is_missed(node, rows) {
+        let has_joined = rows.iter().any(|row| row.info.id == new);
+        help += &if has_joined {
+            format!("; if it is gone for good: `dyn cluster plan --remove {old}`")
+        } else {
+            format!("; if it is gone for good: `dyn cluster plan --replace {old}={new}`")
+        };
+    }
+    Problem::of(Warning, "node_down", node, lost_address(new), help)
 }
 
 /// A node that other nodes reach, and this client does not. The cause is not known.

@@ -43,6 +43,9 @@ impl Diag {
                     merge_stalled(&mut merged);
                 }
                 output::line(as_text(client.cluster(), &merged, &report.waiting, screen::width()))?;
+                if output::is_for_people() && !report.shortages.is_empty() {
+                    output::line(format_args!("\n{}", report.shortages.join("\n")))?;
+                }
                 if let Some(movement) = &report.movement {
                     output::line(format_args!("\n{movement}: see `dyn transfers`"))?;
                 }

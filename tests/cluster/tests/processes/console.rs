@@ -1,6 +1,6 @@
 //! The console in a browser, against three nodes of which one stops, is cut off and returns.
 
-use std::{fs, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use dynkv_tests::{
     browser::{Browser, keys},
@@ -17,8 +17,8 @@ use crate::{
 };
 
 /// `dyn dev`, and a browser that shows its page.
-struct Console {
-    browser: Browser,
+pub(crate) struct Console {
+    pub(crate) browser: Browser,
     home: TempDir,
     _dev: Process,
 }
@@ -29,7 +29,7 @@ impl Console {
         Console::start_in(tempfile::tempdir().unwrap())
     }
 
-    fn start_in(home: TempDir) -> Option<Console> {
+    pub(crate) fn start_in(home: TempDir) -> Option<Console> {
         let Some(browser) = Browser::start(1280) else {
             dynkv_tests::skip("chromium and chromedriver are not installed");
             return None;
@@ -42,7 +42,11 @@ impl Console {
         Some(Console { browser, home, _dev: dev })
     }
 
-    fn dyn_(&self, args: &[&str]) -> CommandOutput {
+    pub(crate) fn home(&self) -> &Path {
+        self.home.path()
+    }
+
+    pub(crate) fn dyn_(&self, args: &[&str]) -> CommandOutput {
         run(command(DYN, self.home.path()).args(args))
     }
 
@@ -56,7 +60,7 @@ impl Console {
     }
 
     /// Does an action of the playground, without waiting for its effect.
-    fn act(&self, action: Value) {
+    pub(crate) fn act(&self, action: Value) {
         let request = json!({"method": "POST", "body": action.to_string()});
         let state = self.browser.run(&format!("return (await fetch('v1/dev', {request})).json()"));
         assert!(state["nodes"].is_array(), "{action}: {state}");
@@ -100,7 +104,7 @@ fn console_shows_a_node_that_stops_is_cut_off_and_returns() {
 
     let place = console.place_of("Cut off n3");
     browser.click("Cut off n3");
-    browser.until_shown("n3: no connection to n1, n2");
+    browser.until_shown("n3: cut off from n1, n2");
     browser.until_shown("Cut from");
     assert_eq!(console.place_of("Cut off n3"), place);
     console.go("#ring");
@@ -143,7 +147,7 @@ fn headline_diag_and_puts_agree() {
     // A state, the step from the state before, the worst problem, and whether puts work.
     let table: [(_, &dyn Fn(), _, _); 5] = [
         ("one-way cut", &|| cut("n3", "n1", true), "no connection to", true),
-        ("split", &|| cut("n3", "n2", false), "no connection to n1, n2", true),
+        ("split", &|| cut("n3", "n2", false), "cut off from n1, n2", true),
         ("all cut", &|| cut("n1", "n2", false), "writes fail", false),
         ("refilling", &refill, "still copies", true),
         ("disks full", &fill, "writes fail", false),

@@ -48,12 +48,19 @@ impl Shop {
         self.run(&format!("cluster init shop {hosts} --port {PORT} {options}"))
     }
 
+    pub(crate) fn address(&self, number: u8) -> String {
+        format!("{}.{number}:{PORT}", self.network)
+    }
+
     pub(crate) fn start(&self, number: u8, options: &str) -> Process {
-        let address = format!("{}.{number}:{PORT}", self.network);
+        self.start_at(number, &self.address(number), options)
+    }
+
+    pub(crate) fn start_at(&self, number: u8, address: &str, options: &str) -> Process {
         let mut start = command(DYN, self.dir.path());
         start.current_dir(&self.dir).env("DYN_CONFIG", format!("shop/db{number}/node.toml"));
         start.env("DYN_DATA_DIR", format!("data{number}"));
-        start.args(["node", "start", "--listen", &address, "--http", &address]);
+        start.args(["node", "start", "--listen", address, "--http", address]);
         Process::start(start.args(options.split_whitespace()))
     }
 
@@ -166,6 +173,7 @@ fn large_host_that_is_restored_by_mistake_stops_only_itself() {
     shop.run("snapshot restore backups/all --node db3 --data-dir data3 --whole-cluster").ok();
     hosts[2] = shop.start(3, "--json");
     (0..2).for_each(|_| _ = hosts[2].wait_for("refusing"));
+    crate::successors::until_one_problem(&shop, &["host db3: was restored without the other"]);
     shop.run("put after mistake").ok();
     shop.check_keys();
 }

@@ -1,8 +1,10 @@
 //! Tests of the `dyn` command with real processes, files and signals.
 #![cfg(unix)]
 
+mod absence;
 mod advice;
 mod ageing;
+mod agreement;
 mod backup;
 mod backup_faults;
 mod bench;
@@ -28,6 +30,7 @@ mod fleet;
 mod founding;
 mod given_up;
 mod history;
+mod host_names;
 mod hosts;
 mod http;
 mod import;
@@ -60,11 +63,13 @@ mod shell;
 mod sick;
 mod signals;
 mod sizes;
+mod successors;
 mod surface;
 mod survival;
 mod tour;
 #[cfg(feature = "otel")]
 mod traces;
+mod variables;
 mod verdicts;
 mod views;
 

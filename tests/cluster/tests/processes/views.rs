@@ -13,13 +13,18 @@ use crate::hosts::{Shop, until, wait_for};
 
 const VIEWS: [&str; 6] = ["ring show", "status", "diag", "hints list", "merkle diff", "transfers"];
 
-/// What `dyn` shows in a terminal of 100 by 30, which it must fit.
-fn screen(home: &Path, cluster_file: Option<&str>, words: &str) -> String {
+/// What `dyn` shows in a terminal of 100 by 30.
+pub(crate) fn terminal(home: &Path, cluster_file: Option<&str>, words: &str) -> String {
     let mut script = command("script", home);
     script.current_dir(home).envs(cluster_file.map(|file| ("DYN_CLUSTER", file)));
     script.args(["-qc", &format!("stty cols 100 rows 30; '{DYN}' {words}"), "/dev/null"]);
     let shown = String::from_utf8(run(script.env("SHELL", "/bin/sh")).stdout).unwrap();
-    let shown = shown.replace('\r', "");
+    shown.replace('\r', "")
+}
+
+/// The same, and it must fit.
+fn screen(home: &Path, cluster_file: Option<&str>, words: &str) -> String {
+    let shown = terminal(home, cluster_file, words);
     let rows: usize = shown.lines().map(|line| line.chars().count().div_ceil(100).max(1)).sum();
     assert!((1..30).contains(&rows), "dyn {words}:\n{shown}");
     shown

@@ -1,7 +1,5 @@
 //! The ring as text: a circle of letters, one for the owner of each partition.
 
-use std::ops::Range;
-
 use dynkv_client::ring::{Member, PartitionId, Ring};
 
 /// The drawing has this many lines, unless the names of very many nodes need more.
@@ -36,23 +34,26 @@ pub(super) fn draw(ring: &Ring) -> String {
     text
 }
 
-/// The mark of the node or host with this place in its list.
-pub(super) fn mark(index: usize) -> String {
+/// The mark of the node with this place in its list.
+fn mark(index: usize) -> String {
     char::from(MARKS.as_bytes()[index.min(MARKS.len() - 1)]).into()
 }
 
 /// The circle with the mark of the first home replica of each partition.
 fn owners(ring: &Ring) -> Vec<String> {
-    circle(ring.partitions().get(), |partitions| {
-        let owner = ring.homes(PartitionId(partitions.start)).first();
-        let index = ring.members().position(|member| Some(&member.id) == owner);
-        index.map_or(" ".into(), mark)
-    })
+    let owner = |partition: u32| {
+        let first = ring.homes(PartitionId(partition)).first();
+        ring.members().position(|member| Some(&member.id) == first)
+    };
+    let partitions = ring.partitions().get();
+    let marks = |line: [Option<u32>; COLUMNS]| {
+        line.map(|cell| cell.and_then(owner).map_or(" ".into(), mark))
+    };
+    with_title(partitions, cells(partitions).map(marks))
 }
 
-/// The lines of the circle, each [`COLUMNS`] wide. `cell` draws the one or more partitions that
-/// share a character.
-pub(super) fn circle(partitions: u32, cell: impl Fn(Range<u32>) -> String) -> Vec<String> {
+/// The cells of the circle, each with the first of the partitions that share it.
+pub(super) fn cells(partitions: u32) -> [[Option<u32>; COLUMNS]; LINES] {
     // All cells between the two radii, clockwise. They share the partitions evenly.
     let mut cells = Vec::new();
     for line in 0..LINES {
@@ -67,12 +68,15 @@ pub(super) fn circle(partitions: u32, cell: impl Fn(Range<u32>) -> String) -> Ve
         }
     }
     cells.sort_by(|a, b| a.0.total_cmp(&b.0));
-    let mut grid = vec![vec![" ".to_owned(); COLUMNS]; LINES];
-    let first_of = |index: usize| (index * partitions as usize / cells.len()) as u32;
+    let mut grid = [[None; COLUMNS]; LINES];
     for (index, (_, line, column)) in cells.iter().enumerate() {
-        let first = first_of(index);
-        grid[*line][*column] = cell(first..first_of(index + 1).max(first + 1));
+        grid[*line][*column] = Some((index * partitions as usize / cells.len()) as u32);
     }
+    grid
+}
+
+/// The lines of the circle, each [`COLUMNS`] wide, with the number of partitions in its hole.
+pub(super) fn with_title(partitions: u32, mut grid: [[String; COLUMNS]; LINES]) -> Vec<String> {
     for (line, text) in [(LINES / 2 - 1, partitions.to_string()), (LINES / 2, "partitions".into())]
     {
         let from = (COLUMNS - text.len()) / 2;

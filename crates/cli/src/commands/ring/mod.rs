@@ -42,7 +42,8 @@ enum RingCommand {
 /// Show who is up, who holds how much, what moves, and which partitions lack copies
 ///
 /// A terminal gets an overview of the hosts, and beside them the ring, if that fits. A full bar
-/// stands for all partitions, and SHARE is the planned part of all copies.
+/// stands for all partitions, and SHARE is the planned part of all copies. In the ring, a digit
+/// marks the partitions that have only so many copies in reach.
 ///
 /// A pipe gets a table with a line for each node, below a circle whose letters name the first home
 /// replica of each partition. There, STATUS says whether a node stays a member, and STATE says
@@ -104,7 +105,7 @@ impl Show {
                 all["members"][at]["condition"] = json!(live.condition(node));
                 all["members"][at]["partitions_held"] = progress.held_by(node).into();
             }
-            let mut lacking = Vec::from_iter(progress.lacking.into_values().flatten());
+            let mut lacking = Vec::from_iter(live.lacking(view.ring()).into_values().flatten());
             lacking.sort_unstable();
             (all["moving"], all["lacking_copies"]) = (live.moving.into(), lacking.into());
             all["holders_unknown"] = progress.unknown.into();

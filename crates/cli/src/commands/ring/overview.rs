@@ -7,7 +7,7 @@ use dynkv_admin::live::{Live, State};
 use dynkv_client::ring::{Membership, NodeId, PartitionId};
 
 use super::drawing::LINES;
-use super::host_ring::{self, HostRing};
+use super::host_ring::{self, HostRing, colour_of};
 use crate::{output, text};
 
 /// With more hosts, each zone gets one line, in which each host is one mark.
@@ -27,7 +27,7 @@ const STRIP_MAX: usize = 64;
 
 /// The marks with their meanings and colours.
 const MARKS: [(char, &str, u8); 4] =
-    [('#', "held", 32), ('+', "arriving", 36), ('-', "leaving", 33), ('x', "out of reach", 31)];
+    [('#', "held", 32), ('+', "arriving", 36), ('-', "leaving", 33), ('x', "out of reach", 35)];
 
 /// The numbers of partitions of a node or a host, in the order of [`MARKS`].
 type Parts = [usize; 4];
@@ -36,8 +36,6 @@ type Parts = [usize; 4];
 #[derive(Default)]
 pub(super) struct Progress {
     parts: BTreeMap<NodeId, Parts>,
-    /// The partitions with fewer copies in reach than the ring plans, by their number of copies.
-    pub(super) lacking: BTreeMap<usize, Vec<u32>>,
     /// The partitions whose holders the nodes do not tell.
     pub(super) unknown: Vec<u32>,
 }
@@ -46,7 +44,7 @@ impl Progress {
     pub(super) fn of(membership: &Membership, live: &Live) -> Progress {
         let mut all = Progress::default();
         for (partition, holders) in membership.partitions().ids().zip(&live.holders) {
-            let Some((holders, copies)) = holders.as_ref().zip(live.copies(partition)) else {
+            let Some(holders) = holders else {
                 all.unknown.push(partition.0);
                 continue;
             };
@@ -60,9 +58,6 @@ impl Progress {
                     _ if planned.contains(node) => *held += 1,
                     _ => *leaving += 1,
                 }
-            }
-            if copies < planned.len() {
-                all.lacking.entry(copies).or_default().push(partition.0);
             }
         }
         all
@@ -78,7 +73,6 @@ struct Host {
     /// Its region and its zone.
     place: [String; 2],
     name: String,
-    nodes: Vec<NodeId>,
     /// Its planned part of all copies.
     share: f64,
     state: State,
@@ -89,8 +83,8 @@ struct Host {
     disk_bytes: Option<u64>,
 }
 
-fn all_hosts(membership: &Membership, live: &Live, progress: &Progress) -> Vec<Host> {
-    let host = |host: hosts::Host| {
+impl Host {
+    fn of(host: &hosts::Host, membership: &Membership, live: &Live, progress: &Progress) -> Host {
         let nodes = &host.nodes;
         let parts = || nodes.iter().filter_map(|node| progress.parts.get(node));
         Host {
@@ -101,11 +95,9 @@ fn all_hosts(membership: &Membership, live: &Live, progress: &Progress) -> Vec<H
             state: nodes.iter().map(|node| live.state(node)).max().unwrap_or(State::Down),
             state_text: live.of_host(nodes),
             share: nodes.iter().map(|node| membership.ring().share(node)).sum(),
-            name: host.name,
-            nodes: host.nodes,
+            name: host.name.clone(),
         }
-    };
-    hosts::by_zone(membership).into_iter().map(host).collect()
+    }
 }
 
 /// The hosts, and below them the state of the partitions. `shows_all` lifts [`HOSTS_MAX`].
@@ -117,10 +109,12 @@ pub(super) fn draw(
     colours: bool,
 ) -> String {
     let progress = Progress::of(membership, live);
-    let hosts = all_hosts(membership, live, &progress);
+    let sorted = hosts::by_zone(membership);
+    let hosts = Vec::from_iter(sorted.iter().map(|it| Host::of(it, membership, live, &progress)));
     let summary = summary(membership, live, &progress, colours);
+    let strip = Vec::from_iter(strip(membership, live, colours));
     if hosts.len() > HOSTS_MAX && !shows_all {
-        return [by_zone(&hosts, colours), summary].concat().join("\n");
+        return [by_zone(&hosts, colours), summary, strip].concat().join("\n");
     }
     let partitions = membership.partitions().get() as usize;
     let table = |bar: usize, colours: bool| by_host(&hosts, partitions, bar, colours);
@@ -129,15 +123,10 @@ pub(super) fn draw(
     let legend = vec![String::new(), legend(&hosts, partitions, colours)];
     let height = LINES.max(hosts.len() + 1) + legend.len() + 1 + summary.len();
     if room < host_ring::WIDTH + BAR_MIN || height > LINES_MAX {
-        return [table(room.clamp(BAR_MIN, BAR_MAX), colours), legend, summary].concat().join("\n");
+        let table = table(room.clamp(BAR_MIN, BAR_MAX), colours);
+        return [table, legend, summary, strip].concat().join("\n");
     }
-    let lacking = progress.lacking.values().flatten().copied().collect();
-    let ring = HostRing {
-        ring: membership.ring(),
-        hosts: hosts.iter().map(|host| &host.nodes[..]).collect(),
-        marked: [lacking, live.moving.iter().copied().collect()],
-        colours,
-    };
+    let ring = HostRing::new(membership.ring(), live, &sorted, colours);
     let drawn = ring.beside(&table(BAR_MAX.min(room - host_ring::WIDTH), colours));
     [drawn, legend, vec![ring.legend()], summary].concat().join("\n")
 }
@@ -151,20 +140,18 @@ fn summary(
 ) -> Vec<String> {
     let mut lines = vec![String::new()];
     lines.extend(
-        live.separation.iter().cloned().chain(live.troubles()).map(|it| paint(&it, 31, colours)),
+        live.separation.iter().cloned().chain(live.troubles()).map(|it| paint(&it, 1, colours)),
     );
     let planned = membership.ring().homes(PartitionId(0)).len();
     let some = |all: &[u32]| text::count(all.len() as u64, "partition");
-    for (copies, all) in &progress.lacking {
-        lines.push(format!(
-            "{} with {copies} of {planned} copies in reach: {}",
-            some(all),
-            ranges(all)
-        ));
+    let lacking = live.lacking(membership.ring());
+    for ((copies, all), line) in lacking.iter().zip(live.shortages(membership.ring())) {
+        let line = paint(&line, colour_of(*copies, planned), colours);
+        lines.push(format!("{line}: {}", ranges(all)));
     }
     if !progress.unknown.is_empty() {
         lines.push(format!("the nodes do not tell who holds {}", some(&progress.unknown)));
-    } else if progress.lacking.is_empty() {
+    } else if lacking.is_empty() {
         let but = if live.separation.is_some() { ", but they drift apart" } else { "" };
         lines.push(format!("every partition has {planned} of {planned} copies{but}"));
     }
@@ -173,9 +160,6 @@ fn summary(
         None => "nothing moves".into(),
         Some(movement) => format!("{movement}: {}", ranges(&live.moving)),
     });
-    if !progress.lacking.is_empty() {
-        lines.push(format!("copies, from fewest to most: {}", strip(membership, live, colours)));
-    }
     lines
 }
 
@@ -279,21 +263,19 @@ fn table<const N: usize>(
     aligned.split('\n').zip(pictures).map(line).collect()
 }
 
-/// The partitions, sorted by their copies in reach. Each digit is the fewest copies in its part.
-fn strip(membership: &Membership, live: &Live, colours: bool) -> String {
+/// A line in place of the ring, if partitions lack copies. They are sorted by their copies in
+/// reach, and each digit is the fewest copies in its part.
+fn strip(membership: &Membership, live: &Live, colours: bool) -> Option<String> {
     let mut all = Vec::from_iter(membership.partitions().ids().map(|it| live.copies(it)));
     all.sort_unstable();
     let planned = membership.ring().homes(PartitionId(0)).len();
-    let cell = |part: &[Option<usize>]| {
-        let Some(copies) = part[0] else { return "?".into() };
-        let colour = match copies {
-            _ if copies >= planned => 32,
-            2.. => 33,
-            _ => 31,
-        };
-        paint(&copies.min(9).to_string(), colour, colours)
+    let cell = |part: &[Option<usize>]| match part[0] {
+        Some(copies) => paint(&copies.min(9).to_string(), colour_of(copies, planned), colours),
+        None => "?".into(),
     };
-    all.chunks(all.len().div_ceil(STRIP_MAX)).map(cell).collect()
+    let cells = String::from_iter(all.chunks(all.len().div_ceil(STRIP_MAX)).map(cell));
+    let is_needed = all.iter().flatten().any(|copies| *copies < planned);
+    is_needed.then(|| format!("copies, from fewest to most: {cells}"))
 }
 
 /// The first of some sorted numbers: `0-3, 7, ...`.
@@ -324,31 +306,47 @@ mod tests {
     use dynkv_admin::condition::Condition;
     use dynkv_client::ring::{Change, Entry, Founding, FoundingId, History, Member};
 
+    use super::super::drawing::COLUMNS;
     use super::*;
     use crate::nodes::tests::id;
 
-    /// The last of these hosts has just joined, and db1 is down.
-    fn shown(hosts: usize, width: usize, colours: bool) -> String {
-        let member =
-            |it| Member::new(id(&format!("db{it}"))).with_zone(format!("eu-west-{}", it % 3));
+    fn member(number: usize) -> Member {
+        Member::new(id(&format!("db{number}"))).with_zone(format!("eu-west-{}", number % 3))
+    }
+
+    /// A cluster of which the first `dead` hosts are down.
+    fn founded(hosts: usize, dead: usize) -> (History, Live) {
         let founding = Founding {
             id: FoundingId::new(7),
             cluster: "c".into(),
             partitions: Default::default(),
             replicas: 3,
-            members: (1..hosts).map(member).collect(),
+            members: (1..=hosts).map(member).collect(),
         };
         let mut history = History::new();
         history.insert(Entry::new(1, id("db1"), Change::Create(founding)).unwrap()).unwrap();
-        let (before, mut live) = (Membership::fold(&history), Live::default());
+        let ring = Membership::fold(&history).ring().clone();
+        let condition = |number| if number <= dead { Condition::Down } else { Condition::Up };
+        let mut live = Live::default();
+        live.holders = ring.partitions().ids().map(|it| Some(ring.homes(it).into())).collect();
+        live.conditions = (1..=hosts).map(|it| (member(it).id, condition(it))).collect();
+        live.states = (1..=hosts).map(|it| (member(it).id, condition(it).state())).collect();
+        live.disk_bytes = (dead + 1..=hosts).map(|it| (member(it).id, 123 << 30)).collect();
+        (history, live)
+    }
+
+    /// The ring of an overview without colours, and without the text in its hole.
+    fn ring_of(shown: &str) -> String {
+        let lines = shown.lines().take(LINES).map(|line| &line[..line.len().min(COLUMNS)]);
+        Vec::from_iter(lines).join("\n").replace("partitions", "").replace(" 256 ", "")
+    }
+
+    /// The last of these hosts has just joined, and db1 is down.
+    fn shown(hosts: usize, width: usize, colours: bool) -> String {
+        let (mut history, mut live) = founded(hosts - 1, 1);
         history.insert(Entry::new(2, id("db1"), Change::Join(member(hosts))).unwrap()).unwrap();
-        live.holders =
-            before.partitions().ids().map(|it| Some(before.ring().homes(it).into())).collect();
-        live.states = (1..=hosts).map(|it| (member(it).id, State::Up)).collect();
-        live.disk_bytes = (2..=hosts).map(|it| (member(it).id, 123 << 30)).collect();
-        live.states.insert(id("db1"), State::Down);
-        live.conditions = (1..=hosts).map(|it| (member(it).id, Condition::Up)).collect();
-        live.conditions.insert(id("db1"), Condition::Down);
+        live.states.insert(member(hosts).id, State::Up);
+        live.disk_bytes.insert(member(hosts).id, 123 << 30);
         live.conditions.insert(member(hosts).id, Condition::Joining);
         live.moving = (0..16).collect();
         draw(&Membership::fold(&history), &live, false, width, colours)
@@ -356,7 +354,7 @@ mod tests {
 
     #[test]
     fn strip_shows_the_share_of_partitions_that_lack_a_copy() {
-        let shown = shown(13, 100, false);
+        let shown = shown(13, 80, false);
         let strip = shown.rsplit(' ').next().unwrap();
         // One of twelve hosts is down, so a quarter of the partitions lacks a copy.
         assert_eq!(strip, "2".repeat(16) + &"3".repeat(48));
@@ -372,7 +370,7 @@ mod tests {
             let table = plain.split("\n\n").next().unwrap();
             assert!(plain.lines().count() < 30 && plain.lines().all(|it| it.len() <= 100));
             assert!(table.lines().all(|it| it.len() <= width));
-            assert_eq!(plain.contains("! lacks copies, + moves"), has_ring);
+            assert_eq!(plain.contains("\nring: "), has_ring);
             let rows = || table.lines().filter(|it| it.contains("iB") || it.contains(" down "));
             let count =
                 |mark| rows().filter(|it| it.rsplit(' ').next().unwrap().contains(mark)).count();
@@ -392,9 +390,40 @@ mod tests {
             shown.lines().find(|it| it.contains(" db1 ")).unwrap().rsplit(' ').next().unwrap();
         // db1 has a quarter of the partitions, which now lack a copy.
         assert_eq!(bar.matches('x').count(), bar.len() / 4, "{shown}");
-        let ring = String::from_iter(shown.lines().take(LINES).map(|it| &it[..it.len().min(30)]));
-        let cells = ring.replace("partitions", "").replace("256", "").replace(' ', "");
-        let lacking = cells.matches('!').count() as f64 / cells.len() as f64;
-        assert!((0.22..0.28).contains(&lacking) && cells.contains('+'), "{shown}");
+        assert!(ring_of(&shown).contains('+'), "{shown}");
+    }
+
+    #[test]
+    fn healthy_ring_has_a_named_arc_for_each_host() {
+        for hosts in [1, 3, 4, 5, 12] {
+            let (history, live) = founded(hosts, 0);
+            let shown = draw(&Membership::fold(&history), &live, false, 100, false);
+            println!("{shown}\n");
+            let ring = ring_of(&shown);
+            let names = Vec::from_iter(ring.split(|it: char| !it.is_alphanumeric()));
+            assert!((1..=hosts).all(|it| names.contains(&member(it).id.as_str())), "{shown}");
+        }
+    }
+
+    #[test]
+    fn ring_shows_the_share_of_each_number_of_copies() {
+        for (hosts, dead) in [(3, 1), (3, 2), (5, 1), (5, 3), (12, 1), (12, 3)] {
+            let (history, live) = founded(hosts, dead);
+            let membership = Membership::fold(&history);
+            let shown = draw(&membership, &live, false, 100, false);
+            println!("{shown}\n");
+            let without_name = |ring: String, number| ring.replace(&format!("db{number}"), "");
+            let ring = (1..=hosts).rev().fold(ring_of(&shown), without_name);
+            let cells = super::super::drawing::cells(256).as_flattened().iter().flatten().count();
+            let lacking = live.lacking(membership.ring());
+            for copies in 0..3 {
+                let drawn = ring.matches(&copies.to_string()).count() * 256 / cells;
+                let partitions = lacking.get(&copies).map_or(0, Vec::len);
+                assert!(drawn.abs_diff(partitions) <= 1, "{copies} copies:\n{shown}");
+            }
+            let coloured = draw(&membership, &live, false, 100, true);
+            let is_red = coloured.contains("\x1b[41m") || coloured.contains("\x1b[31m");
+            assert_eq!(is_red, lacking.contains_key(&0), "{coloured}");
+        }
     }
 }

@@ -9,7 +9,7 @@ use clap::Args;
 use dynkv_admin::Survey;
 use dynkv_admin::condition::Condition;
 use dynkv_admin::live::Live;
-use dynkv_admin::problems::{Problem, of_copies, of_hosts, of_nodes, of_slow};
+use dynkv_admin::problems::{Problem, of_copies, of_hosts, of_members};
 use dynkv_admin::status::{StatusReport, dead_bytes, report};
 use dynkv_client::proto::{PeerStatus, StatusReply};
 use dynkv_client::ring::NodeId;
@@ -90,10 +90,9 @@ impl Status {
         // Only a matrix shows the peers that are up.
         let has_matrix =
             dynkv_admin::hosts::all(client.view().membership()).len() <= MATRIX_NODES_MAX;
-        let Survey { view, status: rows, health, transfers, hints, holdings, live, .. } =
-            Survey::take_with(client, !has_matrix).await;
-        let mut problems = of_nodes(view.digest(), view.features(), &rows, &health);
-        problems.extend(of_slow(&live, &rows));
+        let survey = Survey::take_with(client, !has_matrix).await;
+        let mut problems = of_members(&survey);
+        let Survey { view, status: rows, transfers, hints, holdings, live, .. } = survey;
         problems.extend(of_copies(&transfers));
         // The connections are shown below, so people need not read about them in each note.
         problems
@@ -107,7 +106,10 @@ impl Status {
         let has_sight = is_short && hosts.len() > MATRIX_ROWS_MAX;
         let has_problems = !problems.is_empty();
         if has_sight && hosts.len() <= brief::HOSTS_MAX {
-            problems.retain(|it| !matches!(it.code, "no_connection" | "suspected"));
+            let is_cut_off = |node| live.condition(&node) == Condition::CutOff;
+            problems.retain(|it| {
+                !matches!(it.code, "no_connection" | "suspected") || it.node.is_some_and(is_cut_off)
+            });
         }
         let (table, mut peers) = if is_short && hosts.len() > brief::HOSTS_MAX {
             (brief::table(membership, &live, &hosts, &rows, &problems), None)
@@ -127,6 +129,10 @@ impl Status {
         }
         if let Some(peers) = peers {
             text += &format!("\n\n{peers}");
+        }
+        let shortages = live.shortages(view.ring());
+        if output::is_for_people() && !shortages.is_empty() {
+            text += &format!("\n\n{}", shortages.join("\n"));
         }
         if let Some(movement) = live.movement() {
             text += &format!("\n\n{movement}: see `dyn transfers`");
@@ -305,6 +311,7 @@ fn note(problems: &[Problem], node: NodeId) -> String {
 mod tests {
     use std::time::UNIX_EPOCH;
 
+    use dynkv_admin::problems::of_nodes;
     use dynkv_client::net::{CertificateError, ConnectError};
     use dynkv_client::proto::{Digest, FeatureSet, Features};
 
