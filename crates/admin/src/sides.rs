@@ -18,7 +18,7 @@ const CONNECT_MS: u64 = 3000;
 /// Which of the nodes that answer do not reach each other.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sides {
-    /// For each node of a split cluster, the nodes of other hosts that are not on its side.
+    /// For each node of a split cluster, the serving nodes of other hosts on other sides.
     apart: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The nodes that reach no other host, or are not on the main side of their region.
     cut_off: BTreeSet<NodeId>,
@@ -60,6 +60,8 @@ impl Sides {
         let mut sides = Sides::default();
         for (at, group) in groups.iter().enumerate() {
             let others = groups[..at].iter().chain(&groups[at + 1..]).flatten();
+            // A node that does not serve may refuse connections, although the network works.
+            let others = others.filter(|other| other.status.serving);
             for Witness { member, .. } in group {
                 let far = others.clone().filter(|other| !other.member.shares_host_with(member));
                 let far = BTreeSet::from_iter(far.map(|other| other.member.id));
@@ -145,7 +147,7 @@ mod tests {
     use crate::fixtures::{id, node_info, peer, status};
 
     /// The cut-off nodes and the gaps. `a-2` runs on the host `a`, and `misses` has pairs such as
-    /// `ab`, where the nodes of `a` miss those of `b`.
+    /// `ab`, where the nodes of `a` miss those of `b`. The node `x` does not serve.
     fn found(nodes: &str, misses: &str) -> (String, String) {
         let member = |node: &str| Member::new(id(node)).with_host(&node[..1]);
         let founding = Founding {
@@ -160,7 +162,8 @@ mod tests {
         let row = |node: &str| {
             let is_missed = |other: &&str| misses.contains(&[&node[..1], &other[..1]].concat());
             let peers = nodes.split(' ').filter(is_missed).map(|other| peer(other, false, 9000));
-            NodeStatus { info: node_info(node), answer: Ok(status(node, peers.collect())) }
+            let status = StatusReply { serving: node != "x", ..status(node, peers.collect()) };
+            NodeStatus { info: node_info(node), answer: Ok(status) }
         };
         let rows = Vec::from_iter(nodes.split(' ').map(row));
         let sides = Sides::of(&Membership::fold(&history), &rows);
@@ -180,6 +183,7 @@ mod tests {
             ("a b c", "ab ac bc", "a, b, c", ""),
             ("a b c d e", "ac ad ae bc bd be", "a, b", ""),
             ("a b c d", "ac ad bc bd", "c, d", ""),
+            ("a x", "ax xa", "x", ""),
             // Hosts count, and not their nodes.
             ("a a-2 a-3 b b-2 c d e", "ac ad ae bc bd be", "a, a-2, a-3, b, b-2", ""),
             ("a a-2 b c", "ab ac", "a, a-2", ""),

@@ -102,7 +102,7 @@ fn refusal(error: &PlanError, changes: &Changes) -> AdminError {
         && old != node
     {
         text = format!(
-            "this plan is not possible, because {node} is a member already. If {old} is gone for good, plan `--remove {old}` instead, and if it still runs, `--leave {old}`"
+            "this plan is not possible, because {node} is a member already: name a node that has not joined. If {node} has joined in place of {old}, plan `--remove {old}`, or `--leave {old}` while {old} still runs"
         );
     }
     match error {

@@ -1,11 +1,10 @@
 //! Nodes that are apart from the others, each as one problem in place of its many symptoms.
 
-use std::collections::BTreeMap;
-
 use dynkv_client::ring::NodeId;
 
 use super::Problem;
 use super::Severity::Warning;
+use super::nodes::lookup_help;
 use crate::condition::Condition;
 use crate::live::Live;
 use crate::nodes::{NodeStatus, PeerState, is_failed_lookup, peer_state};
@@ -30,59 +29,69 @@ const RESTORES: [[&str; 3]; 3] = [
     ],
 ];
 
+/// The words of a node that does not serve, because a restore separates it from most hosts.
+const GIVES_WAY: &str = " has another past than ";
+
 /// Names the cause for each node that a restore or the network separates from the others, and
 /// marks the `problems` that follow from it.
 pub(super) fn explain(live: &Live, rows: &[NodeStatus], problems: &mut Vec<Problem>) {
     explain_cuts(live, rows, problems);
-    explain_restores(live, rows, problems);
+    explain_restores(rows, problems);
 }
 
-fn explain_cuts(live: &Live, rows: &[NodeStatus], problems: &mut [Problem]) {
+fn explain_cuts(live: &Live, rows: &[NodeStatus], problems: &mut Vec<Problem>) {
     let is_out = |node: &NodeId| live.condition(node) >= Condition::CutOff;
-    for status in rows.iter().flat_map(|row| &row.answer) {
+    for status in rows.iter().flat_map(|row| &row.answer).filter(|status| status.serving) {
         let node = status.node.id;
-        let is_cut_off = live.condition(&node) == Condition::CutOff;
-        let mut missed = status.peers.iter().filter(|peer| peer_state(peer) != PeerState::Up);
-        let lacks_names = missed.clone().any(|peer| is_failed_lookup(&peer.last_error));
-        let misses_only_those_out = missed.all(|peer| is_out(&peer.id));
-        for problem in problems.iter_mut().filter(|it| it.node == Some(node)) {
-            match problem.code {
-                "no_connection" if is_cut_off => {
-                    problem.follows = false;
-                    problem.text = live.sides.cut_text(&node);
-                    if !lacks_names {
-                        problem.help = "check the network between them: `dyn status` shows which nodes reach each other".into();
-                    }
-                }
-                // A node that does not serve may be the only one to know that it lacks connections.
-                "no_connection" | "suspected" if status.serving => {
-                    problem.follows |= misses_only_those_out;
-                }
-                _ => {}
+        let missed = || status.peers.iter().filter(|peer| peer_state(peer) != PeerState::Up);
+        let is_about_links = |problem: &Problem| {
+            problem.node == Some(node) && matches!(problem.code, "no_connection" | "suspected")
+        };
+        // Then a warning of the node names the cause, and the network works.
+        let has_other_past = missed().any(|peer| restore(&peer.last_error).is_some());
+        if live.condition(&node) == Condition::CutOff && !has_other_past {
+            let help = if missed().any(|peer| is_failed_lookup(&peer.last_error)) {
+                lookup_help(node)
+            } else {
+                "check the network between them: `dyn status` shows which nodes reach each other"
+                    .into()
+            };
+            let text = live.sides.cut_text(&node);
+            problems.retain(|problem| !is_about_links(problem));
+            problems.push(Problem::of(Warning, "no_connection", node, text, help));
+        } else if missed().all(|peer| is_out(&peer.id) || restore(&peer.last_error).is_some()) {
+            for problem in problems.iter_mut().filter(|problem| is_about_links(problem)) {
+                problem.follows = true;
             }
         }
     }
 }
 
-fn explain_restores(live: &Live, rows: &[NodeStatus], problems: &mut Vec<Problem>) {
-    let restore = |text: &str| RESTORES.iter().find(|[words, ..]| text.contains(words));
-    let is_out =
-        |node: &NodeId| matches!(live.condition(node), Condition::CutOff | Condition::NotServing);
-    let serving = rows.iter().flat_map(|row| &row.answer).filter(|status| status.serving);
-    let named = serving.flat_map(|status| &status.warnings).filter_map(|warning| {
-        let node: NodeId = warning.split_once(" at ")?.0.parse().ok()?;
-        Some((node, restore(warning)?))
-    });
-    let strays = BTreeMap::from_iter(named.filter(|(node, _)| is_out(node)));
-    if strays.is_empty() {
-        return;
+/// Explains only the nodes that have given way to most hosts. Without such a majority, it is not
+/// known which side has the data that should stay.
+fn explain_restores(rows: &[NodeStatus], problems: &mut Vec<Problem>) {
+    let answers = || rows.iter().flat_map(|row| &row.answer);
+    let warnings = || answers().filter(|status| status.serving).flat_map(|it| &it.warnings);
+    for stray in answers().filter(|status| status.reason.contains(GIVES_WAY)) {
+        let node = stray.node.id;
+        let is_about_it = |text: &str| text.starts_with(&format!("{node} at "));
+        let cause = warnings().filter(|text| is_about_it(text)).find_map(|text| restore(text));
+        let Some([_, text, help]) = cause else { continue };
+        problems.retain(|problem| {
+            let is_own = problem.node == Some(node);
+            match problem.code {
+                "warning" if is_own || is_about_it(&problem.text) => {
+                    restore(&problem.text).is_none()
+                }
+                "not_serving" | "no_connection" | "suspected" | "view" | "gc_paused" => !is_own,
+                _ => true,
+            }
+        });
+        problems.push(Problem::of(Warning, "not_serving", node, text, help));
     }
-    problems.retain(|it| it.code != "warning" || restore(&it.text).is_none());
-    // All else that such a node reports is about a cluster that no longer exists.
-    problems.retain(|it| it.node.is_none_or(|node| !strays.contains_key(&node)));
-    for (node, [_, text, help]) in strays {
-        let is_serving = live.condition(&node) == Condition::CutOff;
-        let code = if is_serving { "no_connection" } else { "not_serving" };
-        problems.push(Problem::of(Warning, code, node, *text, *help));
-    }
+}
+
+/// The entry of [`RESTORES`] that fits what a node says about another.
+fn restore(text: &str) -> Option<[&'static str; 3]> {
+    RESTORES.into_iter().find(|[words, ..]| text.contains(words))
 }

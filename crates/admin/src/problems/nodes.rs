@@ -169,11 +169,14 @@ fn of_lost_address(node: NodeId, new: NodeId, rows: &[NodeStatus]) -> Problem {
         is_named_after(new, first).then_some((row.info.id, first))
     });
     let (old, new) = hosts.unwrap_or((node, new));
-    let mut help = "start it at another address".to_owned();
+    let mut help = format!("start {old} at another address");
     if rows.iter().any(|row| row.answer.is_ok()) && is_missed(node, rows) {
-        let has_joined = rows.iter().any(|row| row.info.id == new);
-        help += &if has_joined {
-            format!("; if it is gone for good: `dyn cluster plan --remove {old}`")
+        let is_member = rows.iter().any(|row| row.info.id == new);
+        help += &if is_member {
+            // In containers, an old member can get the address, too.
+            format!(
+                "; if it is gone for good: `dyn cluster plan --replace {old}=NEW`. If {new} has already joined in its place: `dyn cluster plan --remove {old}`"
+            )
         } else {
             format!("; if it is gone for good: `dyn cluster plan --replace {old}={new}`")
         };
@@ -351,6 +354,12 @@ fn renewal(node: NodeId) -> String {
     )
 }
 
+pub(super) fn lookup_help(node: NodeId) -> String {
+    format!(
+        "the lookup of a name fails: check the name server of the host of {node}. `dyn status --from {node}` shows the name"
+    )
+}
+
 /// Peers to which a node has no good connection.
 fn of_peers(status: &StatusReply, members: &[NodeId], worse: &[NodeId]) -> Vec<Problem> {
     let node = status.node.id;
@@ -365,9 +374,7 @@ fn of_peers(status: &StatusReply, members: &[NodeId], worse: &[NodeId]) -> Vec<P
         if !peers.is_empty() {
             let mut errors = status.peers.iter().filter(is_meant).map(|peer| &peer.last_error[..]);
             let help = match errors.any(is_failed_lookup) {
-                true => format!(
-                    "the lookup of a name fails: check the name server of the host of {node}. `dyn status --from {node}` shows the name"
-                ),
+                true => lookup_help(node),
                 false => format!("check the network between them: `dyn status --from {node}`"),
             };
             problems.push(Problem {

@@ -91,14 +91,14 @@ impl<'a> HostRing<'a> {
             parts.push(format!("{} unknown", self.mark(Arc::Unknown)));
         }
         if !digits.is_empty() {
-            parts.push(format!("{} of {} copies in reach", digits.join(", "), self.planned));
+            parts.push(format!("digits ({}) are the copies in reach", digits.join(", ")));
         }
         if arcs.contains(&Arc::Moving) {
             parts.push(format!("{} moves", self.mark(Arc::Moving)));
         }
         if matches!(arcs.last(), Some(Arc::Host(_))) {
-            let which = if parts.is_empty() { "the partitions" } else { "the others" };
-            parts.push(format!("{which} sorted by their first home replica"));
+            let arcs = if parts.is_empty() { "arcs" } else { "other arcs" };
+            parts.push(format!("{arcs} show the first home replicas"));
         }
         format!("ring: {}", parts.join("; "))
     }
@@ -110,7 +110,12 @@ impl<'a> HostRing<'a> {
         let mut grid = arcs.map(|line| line.map(|arc| arc.map_or(" ".into(), |it| self.mark(it))));
         for (row, host) in self.hosts.iter().enumerate() {
             let name = text::one_line(&host.name);
-            let place = [format!(" {name} "), name]
+            let mut labels = vec![format!(" {name} ")];
+            // Beside the digits of an arc, a name without spaces would be misread.
+            if !self.arcs.iter().any(|arc| matches!(arc, Arc::Lacking(_))) {
+                labels.push(name);
+            }
+            let place = labels
                 .into_iter()
                 .find_map(|label| Some((place_for(&arcs, Arc::Host(row), label.len())?, label)));
             // Other characters may be wider than a column.

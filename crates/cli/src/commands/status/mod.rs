@@ -130,9 +130,10 @@ impl Status {
         if let Some(peers) = peers {
             text += &format!("\n\n{peers}");
         }
-        let shortages = live.shortages(view.ring());
-        if output::is_for_people() && !shortages.is_empty() {
-            text += &format!("\n\n{}", shortages.join("\n"));
+        let mut verdicts = Vec::from_iter(live.separation.clone());
+        verdicts.extend(live.shortages(view.ring()));
+        if output::is_for_people() && !verdicts.is_empty() {
+            text += &format!("\n\n{}", verdicts.join("\n"));
         }
         if let Some(movement) = live.movement() {
             text += &format!("\n\n{movement}: see `dyn transfers`");
