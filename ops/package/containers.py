@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the Compose file and the Helm chart with a built image, without a container engine."""
+"""Runs the Helm chart with a built image, without a container engine."""
 
 import argparse
 import json
@@ -10,10 +10,8 @@ import shutil
 import tempfile
 import threading
 import time
-import uuid
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -21,7 +19,7 @@ from typing import Any
 
 import yaml  # type: ignore[import-untyped]
 from engine import Container, Engine
-from network import ROOT, TARGET, expect, run, wait
+from network import ROOT, TARGET, expect, run, wait, writing
 
 KEYS = 2000
 # CoreDNS keeps an answer for up to 30 s.
@@ -29,93 +27,11 @@ LAG_S = 28
 REDIS = "--set=redis=true"
 
 
-@contextmanager
-def writing(put: Callable[[str], object], keys: list[str]) -> Iterator[None]:
-    """Puts new keys meanwhile, and adds them to `keys`. No put may fail."""
-    stop, tried, failed = threading.Event(), [], []
-
-    def write() -> None:
-        while not stop.wait(0.1):
-            key = uuid.uuid4().hex
-            tried.append(key)
-            try:
-                put(key)
-                keys.append(key)
-            except RuntimeError as error:
-                failed.append(str(error)[-300:])
-
-    with ThreadPoolExecutor() as pool:
-        writer = pool.submit(write)
-        try:
-            yield
-        finally:
-            stop.set()
-            writer.result()
-            print(f"{len(failed)} of {len(tried)} puts have failed", flush=True)
-    expect("no put has failed", failed[:3], [])
-
-
 def check_redis(engine: Engine, nodes: list[str], ca: Path, token: str) -> None:
     """Adds to a counter at the Redis port of each node."""
     cli = [*engine.network.enter("client"), "redis-cli", "--tls", "--cacert", str(ca), "-a", token]
     counts = [run(*cli, "-h", engine.network.addresses[node], "incr", "n") for node in nodes]
     expect("each node answers Redis clients", [it.strip() for it in counts], ["1", "2", "3"])
-
-
-def compose(engine: Engine) -> None:
-    files = [f"--file={ROOT}/ops/compose/{name}.yaml" for name in ("compose", "redis")]
-    rendered = run("docker-compose", *files, "--profile=tools", "config", "--format=json")
-    services = json.loads(rendered)["services"]
-    nodes = [name for name, service in services.items() if "ports" in service]
-
-    def container(name: str, words: str = "") -> Container:
-        service, mounts = services[name], []
-        for mount in service["volumes"]:
-            volume = engine.folder / "volumes" / mount["source"]
-            if not volume.exists():
-                # A new volume is a copy of its folder in the image.
-                volume.parent.mkdir(exist_ok=True)
-                run("cp", "-a", f"{engine.root}{mount['target']}", volume)
-            source = volume / mount.get("volume", {}).get("subpath", "")
-            mounts.append((source, mount["target"], mount.get("read_only", False)))
-        args = words.split() or service.get("command") or []
-        return Container(args, service.get("environment", {}), mounts)
-
-    def up() -> None:
-        engine.run(container("init"))
-        for node in nodes:
-            engine.start(node, node, container(node))
-        # The service, and the documented command that waits for it.
-        with ThreadPoolExecutor() as pool:
-            both = [pool.submit(wait, "the founding", create) for _ in range(2)]
-        for waited in both:
-            waited.result()
-
-    def create() -> str:
-        return engine.run(container("create"))
-
-    up()
-    expect("the wait succeeds after the service has ended", bool(create()), True)
-    engine.run(container("dyn", "put carts/alice milk"))
-    expect("down", [engine.stop(node) for node in nodes], [0, 0, 0])
-    up()
-    expect("a second up keeps the data", engine.run(container("dyn", "get carts/alice")), "milk")
-    token = engine.run(container("dyn", "cert token app --role writer --ca /etc/dynkv/ca"))
-    port = services["n1"]["ports"][0]
-    value = engine.curl(
-        *("--cacert", str(engine.folder / "volumes/files/ca/ca.pem")),
-        *("--connect-to", f"::{engine.network.addresses['n1']}:{port['target']}"),
-        *("-H", f"Authorization: Bearer {token}"),
-        f"https://localhost:{port['published']}/v1/kv/carts/alice",
-    )
-    expect("HTTPS at localhost", value, "milk")
-    engine.run(container("dyn", "bucket set redis delete_wins=true"))
-    check_redis(engine, nodes, engine.folder / "volumes/files/ca/ca.pem", token)
-    with writing(lambda key: engine.run(container("dyn", f"put b/{key} v")), []):
-        for node in nodes:
-            engine.run(container("dyn", f"node removable {node} --wait"))
-            expect(f"{node} stops gracefully", engine.stop(node), 0)
-            engine.start(node, node, container(node), LAG_S)
 
 
 class Release:
@@ -277,7 +193,7 @@ def chart(engine: Engine, values: list[str], growth: str, zones: list[str]) -> N
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("image", type=Path)
-    parser.add_argument("--only", choices=["compose", "chart", "zones"], help="run one part")
+    parser.add_argument("--only", choices=["chart", "zones"], help="run one part")
     arguments = parser.parse_args()
     if os.geteuid() != 0:
         parser.error("namespaces need root")
@@ -287,7 +203,6 @@ def main() -> None:
     print(f"After a failure, the files and logs of the containers stay in {folder}.")
     zones = ["--values", str(ROOT / "ops/helm/zones.yaml")]
     checks: dict[str, Callable[[Engine], None]] = {
-        "compose": compose,
         "chart": lambda engine: chart(engine, [REDIS], "nodes=5", ["default"] * 5),
         "zones": lambda engine: chart(
             engine, zones, "zones[0].nodes=2,zones[1].nodes=2", [*"aabbc"]

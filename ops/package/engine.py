@@ -14,7 +14,7 @@ from network import WAIT_S, Network, children, run
 
 @dataclass
 class Container:
-    """What a Compose file or a pod says about a container."""
+    """What a pod says about a container."""
 
     args: list[str]
     env: dict[str, str]
@@ -55,7 +55,7 @@ class Engine:
         steps.append(["mount", "-t", "proc", "proc", f"{self.root}/proc"])
         env = [*self.config["Env"], *(f"{name}={value}" for name, value in container.env.items())]
         chroot = ["/usr/sbin/chroot", f"--userspec={self.config['User']}", str(self.root)]
-        program = [*self.config["Entrypoint"], *(container.args or self.config["Cmd"])]
+        program = [*self.config["Entrypoint"], *container.args]
         steps.append(["exec", "env", "-i", *env, *chroot, *program])
         unshare = ["unshare", "--mount", "--pid", "--fork"]
         return [*self.network.enter(host), *unshare, "sh", "-ec", ";".join(map(shlex.join, steps))]

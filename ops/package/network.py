@@ -2,8 +2,12 @@
 
 import os
 import subprocess
+import threading
 import time
-from collections.abc import Callable
+import uuid
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -40,6 +44,32 @@ def wait(what: str, is_done: Callable[[], object]) -> None:
             error = str(failed)
         time.sleep(0.5)
     raise TimeoutError(f"waited {WAIT_S} s in vain: {what}. {error}")
+
+
+@contextmanager
+def writing(put: Callable[[str], object], keys: list[str]) -> Iterator[None]:
+    """Puts new keys meanwhile, and adds them to `keys`. No put may fail."""
+    stop, tried, failed = threading.Event(), [], []
+
+    def write() -> None:
+        while not stop.wait(0.1):
+            key = uuid.uuid4().hex
+            tried.append(key)
+            try:
+                put(key)
+                keys.append(key)
+            except RuntimeError as error:
+                failed.append(str(error)[-300:])
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            stop.set()
+            writer.result()
+            print(f"{len(failed)} of {len(tried)} puts have failed", flush=True)
+    expect("no put has failed", failed[:3], [])
 
 
 def children(pid: int) -> list[int]:
