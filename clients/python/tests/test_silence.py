@@ -14,6 +14,7 @@ import test_transport
 from support import PATIENCE_S, Dev, dynkv, until
 from test_connections import whole
 from test_delivery import DONE
+from test_failures import refusal
 from test_gateways import FAR, LATE, OK
 
 from dynkv._connections import ticks  # isort: skip
@@ -79,6 +80,11 @@ class Blocking(Case):
         gateway = self.gateway(LATE, OK)
         self.bucket(gateway.url, self.paused()).touch("k", 1)
         self.assertGreater(int(gateway.requests[1][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
+
+    def test_slow_touch_gets_the_usual_deadline(self):
+        slow, spare = self.gateway(refusal(504, "timeout", code="timeout")), self.gateway(OK)
+        self.bucket(slow.url, spare.url).touch("k", 1)
+        self.assertGreater(int(spare.requests[0][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
 
 
 class Asyncio(Blocking):

@@ -285,8 +285,8 @@ class Transport:
                 failure = _no_answer(gateway, error, request, outcome)
             if failure.code == "no_answer":
                 unanswered.add(at)
-            if failure.code == "late" and request.is_touch:
-                # It needs more time than `_TOUCH_S`.
+            elif request.is_touch:
+                # Its gateway has answered, so it may need more time than `_TOUCH_S`.
                 may_leave = False
             # The first `late` corrects the client's time. A second may be the gateway's fault.
             was_late = failure.code == "late" and not was_late
