@@ -360,3 +360,13 @@ fn callers_that_give_up_early_leave_a_sick_node() {
         it.given_up_at <= ONSET + 300 && has_moved_once(kind, it)
     });
 }
+
+#[test]
+fn increment_that_is_sent_late_gets_time_for_its_answer() {
+    let began_at = Instant::now();
+    let sent_at = began_at + Duration::from_millis(300);
+    let (policy, choice) = COUNTERS;
+    let mut late = Waiting { began_at, ..attempt("a".parse().unwrap(), policy, choice, sent_at) };
+    let step = Health::default().decide(&mut late, Liveness::Faltering, sent_at);
+    assert_eq!(step, Step::Wait(Some(sent_at + Duration::from_millis(140))));
+}

@@ -54,8 +54,9 @@ const CONDITION_WAIT: Duration = Duration::from_millis(50);
 /// It then waits until this time after its beginning for the answer of that leader.
 pub(crate) const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// A write that cannot be repeated waits so long for a node that is gone, or that falters.
+/// A write that cannot be repeated waits so long after it was sent for a node that is gone.
 const GONE_WAIT: Duration = Duration::from_millis(140);
+/// If its node only falters, it also waits until this time after its beginning.
 const FALTERING_WAIT: Duration = Duration::from_millis(220);
 
 /// A node that has answered so lately gets such a write without a probe.
@@ -184,7 +185,8 @@ impl Waiting {
                 abandon_at(self.sent_at + GONE_WAIT)
             }
             RetryPolicy::AtMostOnce if facts.liveness == Liveness::Faltering => {
-                abandon_at(self.began_at + FALTERING_WAIT + 4 * self.farthest)
+                let due_at = self.began_at + FALTERING_WAIT + 4 * self.farthest;
+                abandon_at(due_at.max(self.sent_at + GONE_WAIT))
             }
             _ => Step::Wait(None),
         };
