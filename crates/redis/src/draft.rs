@@ -435,11 +435,10 @@ impl<'a> Draft<'a> {
         if let Data::Map(fields) = &mut self.data {
             fields.extend(new);
         } else {
-            if self.found.has_own_lifetime && self.rules.one_life && !self.is_replaced {
+            if self.found.has_own_lifetime && self.rules.is_ordered() {
                 // Only a rewrite takes that lifetime away. It must not take a concurrent field.
                 self.rely_on_found();
                 self.is_replaced = true;
-                self.takes_fields = true;
             }
             (self.expires_ms, self.lifetime) = self.resolve(Life::OfBucket);
             self.data = Data::Map(new);

@@ -177,7 +177,7 @@ fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Change {
     // `KEEPTTL` only assigns. A new map would get the expiry that was read, and miss a later one.
     let clears = draft.is_replaced && draft.lifetime.is_some() && may_be_map;
     let (lifetime, rank) = if draft.rules.one_life {
-        lifetime_of_one_life(draft)
+        lifetime_of_one_life(draft, clears)
     } else {
         (lifetime_of_elements(draft, &edits, clears), Rank::Sliding)
     };
@@ -187,11 +187,15 @@ fn change(draft: &Draft<'_>, edits: BTreeMap<Bytes, Edit>) -> Change {
     Change::new(clears, edits, lifetime, rank)
 }
 
-fn lifetime_of_one_life(draft: &Draft<'_>) -> (Lifetime, Rank) {
+fn lifetime_of_one_life(draft: &Draft<'_>, clears: bool) -> (Lifetime, Rank) {
     let had_own = draft.found.has_own_lifetime;
     let lasts_despite_ttl = draft.expires_ms == NEVER && draft.rules.ttl_ms.is_some();
     match (draft.lifetime, draft.first_lifetime) {
         (Some(lifetime), _) if draft.is_default => (lifetime, Rank::Default),
+        // The map was emptied and filled again, so its lifetime has gone.
+        (Some(Lifetime::OfBucket), _) if had_own && !clears => {
+            (draft.rules.ttl_ms.map_or(Lifetime::Unlimited, Lifetime::ForMs), Rank::Sliding)
+        }
         (Some(lifetime), first) if first == Some(lifetime) && !had_own => (lifetime, Rank::Window),
         (Some(lifetime), _) => (lifetime, Rank::Sliding),
         // The map may end before the write, and `EXPIRE NX` must then apply to the new one.
@@ -341,7 +345,8 @@ pub(crate) mod tests {
             (hash, "hdel k a, expire k 5", "change if", "change"),
             (hash, "hincrby k a 1; hset k a 5", "change if", "change"),
             (hash, "hincrby k a 1; hdel k a", "change if", "change"),
-            (hash, "hdel k a, hset k b 2", "clear if", "clear"),
+            (hash, "hdel k a, hset k b 2", "clear if", "change"),
+            (hash, "hdel k a, hincrby k b 1", "clear if", "change"),
             (hash, "hincrby k a 1; hincrby k a 1; hset k b 2", "change", "change"),
             (hash, "hdel k b", "", ""),
             ("", "del k, hset k a 1", "clear", "clear"),
