@@ -21,6 +21,9 @@ const STEP_TIME_MIN: Duration = Duration::from_millis(500);
 /// starved, up to the maximum. In a failover, its repetition waits for the end of this time.
 const IN_TIME_MIN: Duration = Duration::from_millis(50);
 const IN_TIME_MAX: Duration = Duration::from_secs(1);
+/// The maximum for a change that replaces no unread write, and needs the time only for its
+/// lifetime. Increments can starve it for long, and a failover must not wait as long again.
+const IN_TIME_MAX_IF_REFUSED: Duration = Duration::from_millis(200);
 
 /// A change drops its id when it has starved for so long. A leader of 0.1.7 lets only such a change
 /// replace unread writes.
@@ -84,17 +87,21 @@ pub(crate) struct Key<'a> {
 /// The read on which a write rests.
 pub(crate) struct Basis {
     pub(crate) read: Fetched,
-    /// From this moment on, the write replaces nothing that was not read.
-    late_from: Instant,
-    is_starved: bool,
+    read_at: Instant,
+    /// The time for which others have refused the write.
+    starved: Duration,
 }
 
 impl Basis {
     /// For a write that others have refused since `starves_since`.
     pub(crate) fn new(read: Fetched, read_at: Instant, starves_since: Option<Instant>) -> Basis {
-        let starved = read_at - starves_since.unwrap_or(read_at);
-        let late_from = read_at + (IN_TIME_MIN + starved).min(IN_TIME_MAX);
-        Basis { read, late_from, is_starved: starved > STARVED_MAX }
+        Basis { read, read_at, starved: read_at - starves_since.unwrap_or(read_at) }
+    }
+
+    /// From this moment on, the write replaces nothing that was not read.
+    fn late_from(&self, unread: Unread) -> Instant {
+        let most = if unread == Unread::Refuse { IN_TIME_MAX_IF_REFUSED } else { IN_TIME_MAX };
+        self.read_at + (IN_TIME_MIN + self.starved).min(most)
     }
 }
 
@@ -228,10 +235,11 @@ impl Key<'_> {
 
     async fn change(
         &self,
-        Basis { read, late_from, is_starved }: &Basis,
+        basis: &Basis,
         context: &Context,
         plan: Change,
     ) -> Result<Stored, Error> {
+        let read = &basis.read;
         let only_counts = plan.only_counts();
         // At another replica, a concurrent change would miss the first `EXPIRE`.
         let mut change = self.client.change(self.bucket, self.name.clone()).at_leader();
@@ -255,8 +263,8 @@ impl Key<'_> {
             change = change.in_order();
         }
         if let Some(unread) = plan.unread {
-            change = change.on_unread(unread, *late_from);
-            if *is_starved && unread == Unread::Replace {
+            change = change.on_unread(unread, basis.late_from(unread));
+            if basis.starved > STARVED_MAX && unread == Unread::Replace {
                 change = change.without_id();
             }
         }

@@ -246,7 +246,8 @@ impl ChangeMap {
     ///
     /// Before `late_from`, the client neither repeats the change nor reports an unknown outcome.
     /// Afterwards, the change fails with [`FailureCode::Context`] instead of replacing an unread
-    /// element or a later lifetime. A repetition follows [`Unread::Keep`].
+    /// element or a later lifetime. A repetition follows [`Unread::Keep`] in place of
+    /// [`Unread::Replace`].
     pub fn on_unread(mut self, unread: Unread, late_from: Instant) -> ChangeMap {
         self.unread = Some((unread, late_from));
         self
@@ -517,7 +518,8 @@ impl ChangeMap {
             let keeps_id = attempts.is_retry() && delivery == Delivery::WithIdUnlessBusy;
             message.delivery = if keeps_id { Delivery::WithId } else { delivery };
             message.unread = self.unread.map(|(unread, _)| unread);
-            if late_from.is_some() && (attempts.is_retry() || self.retry) {
+            let may_merge = message.unread.is_some_and(|unread| unread != Unread::Refuse);
+            if may_merge && (attempts.is_retry() || self.retry) {
                 message.unread = Some(Unread::Keep);
                 late_from = Some((Instant::now() + REPETITION_TIME).min(deadline));
             }

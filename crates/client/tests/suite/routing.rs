@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_client::proto::{
-    Failure, FailureCode, Feature, Frame, GetReply, Outcome, PutId, PutReply, kinds,
+    ChangeId, EditMap, Failure, FailureCode, Feature, FeatureChange, Frame, GetReply, Outcome,
+    PutId, PutReply, Unread, kinds,
 };
 use dynkv_client::ring::{Change, Layout, Member, NodeId};
 use dynkv_client::{Client, Context, Error, Options};
@@ -199,6 +200,26 @@ async fn puts_are_retried_only_where_safe() {
             Err(Error::Unknown { put_id, .. }) => assert!(ids.contains(&put_id.unwrap())),
             Err(_) => {}
         }
+    }
+}
+
+/// Otherwise two collectors would take the same count in a failover.
+#[tokio::test(start_paused = true)]
+async fn repetition_is_refused_like_its_first_attempt_but_replaces_nothing_unread() {
+    for (first, repeated) in [(Unread::Refuse, Unread::Refuse), (Unread::Replace, Unread::Keep)] {
+        let cluster = FakeCluster::founded(3).await;
+        for (time, feature) in (2..).zip([Feature::Data, Feature::Counters]) {
+            let change = FeatureChange::from(feature).to_change();
+            cluster.with(|shared| add(&mut shared.history, time, change));
+        }
+        let leader = cluster.homes("b", b"k")[0];
+        cluster.script(leader, |frame| (frame.kind == kinds::EDIT_MAP).then_some(Reaction::Die));
+        let client = cluster.client().await;
+        let change = client.change("b", "k").assign("f", "1").id(ChangeId::new(1, 1)).in_order();
+        change.on_unread(first, Instant::now()).timeout(Duration::from_secs(1)).await.unwrap_err();
+        let sent = cluster.requests(kinds::EDIT_MAP);
+        let unread = |at: usize| sent[at].1.message::<EditMap>().unwrap().unread;
+        assert_eq!([unread(0), unread(1)], [Some(first), Some(repeated)]);
     }
 }
 
