@@ -82,9 +82,9 @@ class Blocking(Case):
         self.assertGreater(int(gateway.requests[1][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
 
     def test_slow_touch_gets_the_usual_deadline(self):
-        slow, spare = self.gateway(refusal(504, "timeout", code="timeout")), self.gateway(OK)
-        self.bucket(slow.url, spare.url).touch("k", 1)
-        self.assertGreater(int(spare.requests[0][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
+        gateway = self.gateway(refusal(504, "timeout", "unknown", code="timeout"), OK)
+        self.bucket(gateway.url, self.paused()).touch("k", 1)
+        self.assertGreater(int(gateway.requests[1][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
 
 
 class Asyncio(Blocking):

@@ -285,11 +285,12 @@ class Transport:
                 failure = _no_answer(gateway, error, request, outcome)
             if failure.code == "no_answer":
                 unanswered.add(at)
-            elif request.is_touch:
-                # Its gateway has answered, so it may need more time than `_TOUCH_S`.
+            # This gateway has answered, so the touch gets more time than `_TOUCH_S` there.
+            needs_time = may_leave and request.is_touch and failure.code in ("late", "timeout")
+            if needs_time:
                 may_leave = False
             # The first `late` corrects the client's time. A second may be the gateway's fault.
-            was_late = failure.code == "late" and not was_late
+            was_late = (needs_time or failure.code == "late") and not was_late
             if not was_late:
                 route.rest(at, time.monotonic() - begun)
             if request.is_once and failure.outcome == "unknown":
