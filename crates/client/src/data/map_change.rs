@@ -25,6 +25,8 @@ use crate::{Context, Error, Get, MapContext, Stored};
 
 /// The repetition of a change [is late](ChangeMap::on_unread) after this time.
 const REPETITION_TIME: Duration = Duration::from_millis(250);
+/// The time of one that may be refused. Its caller then waits for this time, after the failover.
+const REPETITION_TIME_IF_REFUSED: Duration = Duration::from_millis(150);
 
 /// A change of a map or a set, created by [`Client::change`](crate::Client::change). Await it to
 /// send it.
@@ -518,10 +520,13 @@ impl ChangeMap {
             let keeps_id = attempts.is_retry() && delivery == Delivery::WithIdUnlessBusy;
             message.delivery = if keeps_id { Delivery::WithId } else { delivery };
             message.unread = self.unread.map(|(unread, _)| unread);
-            let may_merge = message.unread.is_some_and(|unread| unread != Unread::Refuse);
-            if may_merge && (attempts.is_retry() || self.retry) {
-                message.unread = Some(Unread::Keep);
-                late_from = Some((Instant::now() + REPETITION_TIME).min(deadline));
+            if let Some(first) = message.unread.filter(|_| attempts.is_retry() || self.retry) {
+                let (unread, time) = match first {
+                    Unread::Refuse => (Unread::Refuse, REPETITION_TIME_IF_REFUSED),
+                    _ => (Unread::Keep, REPETITION_TIME),
+                };
+                message.unread = Some(unread);
+                late_from = Some((Instant::now() + time).min(deadline));
             }
             message.late_from_ms = late_from.and_then(|moment| self.inner.time_ms_at(moment));
             match &self.restored {
