@@ -1,6 +1,7 @@
 """HTTP, TLS and time limits of both clients, and the sharing of an event loop."""
 
 import asyncio
+import gc
 import inspect
 import os
 import signal
@@ -246,6 +247,9 @@ class Parser(unittest.TestCase):
             raise KeyboardInterrupt
 
         self.addCleanup(signal.signal, signal.SIGVTALRM, signal.signal(signal.SIGVTALRM, interrupt))
+        # Python would ignore the exception in a finalizer of the garbage that other tests leave.
+        gc.disable()
+        self.addCleanup(gc.enable)
         answers = whole(b"v") * 1000
         for _ in range(10):
             reader = Reader()
