@@ -187,16 +187,17 @@ async fn refused_rewrite_names_the_room_that_it_needs() {
 async fn markers_wait_for_room_beyond_the_reserve() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, levels) = filled(dir.path()).await;
+    // These keys are absent. Otherwise the full disk would begin a sweep, which removes markers.
     let delete = |key: u32| (Space::Records, key.to_string().into(), None);
-    write_durably(&storage, (1_000..2_000).map(delete).collect()).await.unwrap();
+    write_durably(&storage, (20_000..21_000).map(delete).collect()).await.unwrap();
+    leave_free(&levels, 0);
+    let slow = std::iter::repeat_with(|| std::thread::sleep(Duration::from_millis(3)));
+    storage.markers.timed(Space::Records, slow).take(20).for_each(drop);
+    assert!(storage.markers.are_worth_a_merge(&levels.engine, Space::Records));
     leave_free(&levels, levels.table_bytes(Space::Records) + MIB);
-    while !storage.markers.are_worth_a_merge(&levels.engine, Space::Records) {
-        let slow = std::iter::repeat_with(|| std::thread::sleep(Duration::from_millis(3)));
-        storage.markers.timed(Space::Records, slow).next();
-    }
     assert_eq!(store_of(&storage).with_costly_markers(), []);
     leave_free(&levels, 100 * MIB);
-    eventually(|| (storage.stats().records == 15_000).then_some(()));
+    eventually(|| (storage.stats().records == 16_000).then_some(()));
 }
 
 #[tokio::test]
