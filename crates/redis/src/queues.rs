@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_client::Client;
 use dynkv_client::proto::Lifetime;
+use dynkv_client::{Client, Error, Fetched};
 use dynkv_http::port::Peer;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -20,6 +20,7 @@ use crate::draft::{Draft, not_shortened};
 use crate::found::Found;
 use crate::operation::{Copied, Data, NEVER, Operation, Read};
 use crate::plan::plan;
+use crate::rename::Assigned;
 use crate::reply::{Reply, TRY_AGAIN, UNKNOWN, bulk, error};
 use crate::sharing::run_first_jobs;
 use crate::store::{Basis, Failure, Key, Written, time_left};
@@ -49,6 +50,8 @@ struct Job {
     deadline: Instant,
     /// The beginning of its first attempt that another write has refused.
     starves_since: Option<Instant>,
+    /// The new key of a `RENAME` when its old key was last found unchanged.
+    checked: Option<Assigned>,
     peer: Peer,
     replies: oneshot::Sender<Result<Done, Reply>>,
 }
@@ -59,6 +62,25 @@ impl Job {
         let [Operation::Become { origin, .. }] = &self.operations[..] else { return None };
         let is_other = found.data.exists() && origin.copied != Copied::Created(found.writes);
         is_other.then_some((&origin.name, origin.writes))
+    }
+
+    /// Whether this job is a `RENAME` that would replace other data, although its old key has
+    /// changed. That data may be a newer copy, which another `RENAME` of the same key has made.
+    async fn is_outdated(
+        &mut self,
+        key: &Key<'_>,
+        read: &Fetched,
+        found: &Found,
+    ) -> Result<bool, Error> {
+        let Some((name, writes)) = self.copies_over(found) else { return Ok(false) };
+        let (assigned, is_ordered) = (Assigned::of(&read.siblings), key.rules(found).is_ordered());
+        // Each further read before the write gives the writers of a busy key time to refuse it.
+        if self.checked.as_ref().is_some_and(|it| !assigned.may_be_copied_since(it, is_ordered)) {
+            return Ok(false);
+        }
+        let old = Box::pin(Key { name, ..*key }.read()).await?;
+        self.checked = Some(assigned);
+        Ok(old.writes != writes)
     }
 }
 
@@ -79,10 +101,8 @@ impl Queues {
         peer: Peer,
     ) -> Result<Done, Reply> {
         let (replies, answered) = oneshot::channel();
-        self.push(
-            key,
-            Job { operations, deadline: key.deadline, starves_since: None, peer, replies },
-        );
+        let (deadline, starves_since, checked) = (key.deadline, None, None);
+        self.push(key, Job { operations, deadline, starves_since, checked, peer, replies });
         let text = "the gateway has stopped or crashed during the command: read the key";
         answered.await.unwrap_or_else(|_| Err(Reply::Error(UNKNOWN, text.into())))
     }
@@ -186,13 +206,11 @@ async fn attempt(
         false => Err(Reply::Error(TRY_AGAIN, "the gateway was paused: repeat it".into())),
     });
     let found = key.found(&read);
-    if let Some((name, writes)) = batch.first().and_then(|job| job.copies_over(&found)) {
-        // That data may be a newer copy, which another `RENAME` of the same key has made.
-        let old = Box::pin(Key { name, ..key }.read()).await;
-        if !old.as_ref().is_ok_and(|old| old.writes == writes) {
-            drop(batch.remove(0).replies.send(old.map(|_| Done::default()).map_err(Reply::from)));
-            return Ok(());
-        }
+    if let Some(first) = batch.first_mut()
+        && let outdated @ (Ok(true) | Err(_)) = first.is_outdated(&key, &read, &found).await
+    {
+        drop(batch.remove(0).replies.send(outdated.map(|_| Done::default()).map_err(Reply::from)));
+        return Ok(());
     }
     let jobs = Vec::from_iter(batch.iter().map(|job| &job.operations[..]));
     let (draft, replies) = run_first_jobs(&found, key.rules(&found), &jobs);

@@ -3,9 +3,12 @@
 //! Invariant: a copy is taken back only if this command has certainly not deleted the old key. That
 //! removes only the elements of its own write, so the copy of another command stays.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dynkv_client::Sibling;
+use dynkv_client::proto::PutId;
 
 use crate::command::Keyed;
 use crate::found::Found;
@@ -16,6 +19,21 @@ use crate::store::time_left;
 
 /// The last part of the command's time is kept for taking the copy back.
 const TAKE_BACK_TIME: Duration = Duration::from_millis(700);
+
+/// The writes that have made the values of a key, or of its fields. Increments are not among them.
+pub(crate) struct Assigned(BTreeSet<PutId>);
+
+impl Assigned {
+    pub(crate) fn of(siblings: &[Sibling]) -> Assigned {
+        let assigns = |it: &&Sibling| it.element.as_ref().is_none_or(|it| it.value.is_some());
+        Assigned(siblings.iter().filter(assigns).map(|it| it.put_id).collect())
+    }
+
+    /// A copy assigns. If the changes of the key have one order, it also replaces all earlier ones.
+    pub(crate) fn may_be_copied_since(&self, earlier: &Assigned, is_ordered: bool) -> bool {
+        !self.0.is_subset(&earlier.0) && (!is_ordered || self.0.is_disjoint(&earlier.0))
+    }
+}
 
 impl Keyspace<'_> {
     pub(crate) async fn rename(&self, from: &Bytes, to: &Bytes) -> Result<Reply, Reply> {

@@ -133,6 +133,25 @@ class Gateways(TwoGateways):
         self.assertEqual([counter.result() for counter in counters], [None] * len(wires))
         self.assertEqual(replies, [1, "OK", b"v"] * 10)
 
+    def test_starved_rename_replaces_no_newer_copy(self):
+        def count(wire):
+            deadline = time.monotonic() + PATIENCE_S
+            while not is_done.wait(0.005) and time.monotonic() < deadline:
+                wire("HINCRBY busy n 1")
+
+        is_done, values = threading.Event(), []
+        with ThreadPoolExecutor(1) as pool:
+            counter = pool.submit(count, self.nodes.connect("n2"))
+            for _ in range(ROUNDS):
+                self.one("HSET draft f old")
+                self.one.send("RENAME draft busy")
+                newer = [self.other("HSET draft f new"), self.other("RENAME draft busy")]
+                if not any(isinstance(it, Error) for it in [self.one.reply(), *newer]):
+                    values.append(self.one("HGET busy f"))
+            is_done.set()
+        counter.result()
+        self.assertEqual(set(values), {b"new"})
+
     def test_one_of_two_wins(self):
         for before, command in (["SET k v"], "DEL k"), ([], "SETNX k v"):
             for *replies, _ in self.outcomes(before, command, command, "PING"):
