@@ -134,22 +134,25 @@ class Gateways(TwoGateways):
         self.assertEqual(replies, [1, "OK", b"v"] * 10)
 
     def test_starved_rename_replaces_no_newer_copy(self):
-        def count(wire):
+        def count(wire, is_done):
             deadline = time.monotonic() + PATIENCE_S
-            while not is_done.wait(0.005) and time.monotonic() < deadline:
+            while not is_done.is_set() and time.monotonic() < deadline:
                 wire("HINCRBY busy n 1")
 
-        is_done, values = threading.Event(), []
-        with ThreadPoolExecutor(1) as pool:
-            counter = pool.submit(count, self.nodes.connect("n2"))
-            for _ in range(ROUNDS):
+        # These starve the RENAME of the first gateway, but not that of their own.
+        wires, values = [self.nodes.connect("n2") for _ in range(2)], []
+        for _ in range(ROUNDS // 2):
+            is_done = threading.Event()
+            with ThreadPoolExecutor(len(wires)) as pool:
+                counters = [pool.submit(count, wire, is_done) for wire in wires]
                 self.one("HSET draft f old")
                 self.one.send("RENAME draft busy")
-                newer = [self.other("HSET draft f new"), self.other("RENAME draft busy")]
-                if not any(isinstance(it, Error) for it in [self.one.reply(), *newer]):
-                    values.append(self.one("HGET busy f"))
-            is_done.set()
-        counter.result()
+                newer = [self.other("HINCRBY busy n 1") for _ in range(2)]
+                newer += self.other("HSET draft f new"), self.other("RENAME draft busy")
+                is_done.set()
+            self.assertEqual([counter.result() for counter in counters], [None] * len(wires))
+            if not any(isinstance(it, Error) for it in [self.one.reply(), *newer]):
+                values.append(self.one("HGET busy f"))
         self.assertEqual(set(values), {b"new"})
 
     def test_one_of_two_wins(self):
