@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dynkv_client::{ChangeMap, Client};
 use dynkv_proto::{FailureCode, Outcome};
+use dynkv_ring::Position;
 use dynkv_sim::{
     cart::Cart,
     data,
@@ -83,6 +84,44 @@ fn cart_stays_exact_through_a_failover() {
 fn failover_leaves_one_count_unknown() {
     let unknown = count_through_failover(|client| client.count(BUCKET, KEY, 1));
     assert_eq!(unknown.iter().max(), Some(&1), "{unknown:?}");
+}
+
+/// Adds 1 while the other replicas of its leader are paused. Returns the outcome and the wait.
+fn count_beside_paused_partners(seed: u64, paused_ms: u64) -> (Result<(), Outcome>, Duration) {
+    simulate(async {
+        let (world, client) = cluster(seed).await;
+        let view = client.view();
+        let partition = Position::of(BUCKET, KEY.as_bytes()).partition(view.ring().partitions());
+        let leader = view.ring().homes(partition)[0];
+        let set_paused = |is_paused| {
+            let partners = (0..3).filter(|node| world.hosts[*node].id != leader);
+            partners.for_each(|node| world.set_paused(node, is_paused));
+        };
+        for _ in 0..10 {
+            client.count(BUCKET, KEY, 1).await.unwrap();
+        }
+        let pause = async {
+            set_paused(true);
+            sleep(Duration::from_millis(paused_ms)).await;
+            set_paused(false);
+        };
+        let add = async {
+            let began = Instant::now();
+            let added = client.count(BUCKET, KEY, 1).await;
+            (added.map(drop).map_err(|error| error.outcome()), began.elapsed())
+        };
+        tokio::join!(biased; pause, add).1
+    })
+}
+
+#[test]
+fn stored_count_outlasts_a_short_pause_of_its_partners() {
+    for seed in 0..3 {
+        assert_eq!(count_beside_paused_partners(seed, 210).0, Ok(()), "seed {seed}");
+        let (outcome, waited) = count_beside_paused_partners(seed, 1_000);
+        assert_eq!(outcome, Err(Outcome::Unknown), "seed {seed}");
+        assert!(waited <= WAIT_MAX, "seed {seed}: {waited:?}");
+    }
 }
 
 /// Makes more changes than a map can remember, while `fault` keeps rounds from forgetting any.

@@ -15,7 +15,7 @@ use dynkv_net::{Liveness, slack::slack};
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use dynkv_ring::NodeId;
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     coordinator::request::{Context, failure, fallbacks},
@@ -25,6 +25,10 @@ use crate::{
 
 /// A node that has answered so recently needs no further question.
 const HEARD_WITHIN: Duration = Duration::from_millis(40);
+
+/// A stored write waits at least so long for its partners. To give it up leaves it unknown, and
+/// makes the clients change their leader.
+const STORED_WAIT: Duration = Duration::from_millis(240);
 
 /// The number of nodes that are asked whether they react.
 const PARTNERS_MAX: usize = 3;
@@ -87,6 +91,13 @@ pub(super) async fn until_cut_off(core: &Core, context: &Context, key: &Key) -> 
     }
     join_all(partners.iter().map(|it| core.peers.until(*it, Liveness::Gone))).await;
     cut_off(core, context, &partners)
+}
+
+/// Returns if this node is cut off, and has waited long enough for a write that it has stored.
+pub(super) async fn until_given_up(core: &Core, context: &Context, key: &Key) {
+    let soonest = Instant::now() + STORED_WAIT;
+    until_cut_off(core, context, key).await;
+    sleep_until(soonest).await;
 }
 
 /// Takes back a write that the disk is late to begin, if another home replica can take it. Never
