@@ -14,7 +14,9 @@ const START_BYTES: u64 = 64;
 
 /// Whether a file that begins with `start` is the snapshot of a node.
 pub(super) fn is_snapshot(start: &[u8]) -> bool {
-    start.starts_with(b"dynkv snapshot ")
+    let rest = start.strip_prefix(b"dynkv snapshot ").unwrap_or_default();
+    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    digits > 0 && rest.get(digits) == Some(&b'\n')
 }
 
 /// Whether a file that begins with `start` is the manifest of a backup.
@@ -30,6 +32,8 @@ pub(crate) fn check_folder(root: &Path) -> io::Result<()> {
     let absolute = root.canonicalize()?;
     let around = absolute.ancestors().skip(1).filter(|it| is_store(it)).map(PathBuf::from);
     let below = WalkDir::new(root).sort_by_file_name().into_iter().flatten();
+    // The import follows no link below the root.
+    let below = below.filter(|it| it.depth() == 0 || !it.path_is_symlink());
     for path in around.chain(below.map(walkdir::DirEntry::into_path)) {
         if let Some(problem) = problem(&path) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, problem));

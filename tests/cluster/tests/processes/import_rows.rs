@@ -371,10 +371,13 @@ fn no_form_of_a_backup_becomes_values() {
         import(words).fails(2, &format!("`dyn export --from {source}"));
     }
 
-    // The manifests of other programs, and an export that was saved beside its backup.
+    // Files that only look alike, and an export that was saved beside its backup.
     fs::create_dir(path("site")).unwrap();
     fs::write(path("site/manifest.json"), r#"{"name": "shop"}"#).unwrap();
+    fs::write(path("site/notes"), "dynkv snapshot runs at night\n").unwrap();
     import("site --dry-run").ok();
+    std::os::unix::fs::symlink(path("data-n3"), path("site/link")).unwrap();
+    import("site --dry-run").fails(3, "is not a file but a link");
     fs::write(path("backups/s/keys.ndjson"), r#"{"key": "k", "value": "v"}"#).unwrap();
     import("backups/s/keys.ndjson --dry-run").ok();
 }
