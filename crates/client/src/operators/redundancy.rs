@@ -120,8 +120,12 @@ impl Client {
         }
         let members: Vec<NodeId> = membership.members().map(|state| state.member.id).collect();
         let departed = nodes.iter().copied().filter(|node| membership.departure(node).is_some());
-        reasons.extend(self.stranded_writes(departed.collect(), &members, timeout).await);
-        let replies = join_all(members.iter().map(|node| self.redundancy(*node, timeout))).await;
+        let (stranded, replies) = tokio::join!(
+            biased;
+            self.stranded_writes(departed.collect(), &members, timeout),
+            join_all(members.iter().map(|node| self.redundancy(*node, timeout)))
+        );
+        reasons.extend(stranded);
         let answering = members.iter().zip(&replies).filter(|(_, reply)| reply.is_ok());
         let answering: Vec<NodeId> = answering.map(|(node, _)| *node).collect();
         // Before the holdings: a node that reaches a peer counts only after the check of its disk.
