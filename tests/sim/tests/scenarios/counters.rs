@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynkv_client::{ChangeMap, Client};
-use dynkv_proto::{FailureCode, Outcome};
+use dynkv_proto::{FailureCode, Outcome, Unread};
 use dynkv_ring::Position;
 use dynkv_sim::{
     cart::Cart,
@@ -115,13 +115,36 @@ fn count_beside_paused_partners(seed: u64, paused_ms: u64) -> (Result<(), Outcom
 }
 
 #[test]
-fn stored_count_outlasts_a_short_pause_of_its_partners() {
+fn count_outlasts_a_short_pause_of_its_partners() {
     for seed in 0..3 {
-        assert_eq!(count_beside_paused_partners(seed, 210).0, Ok(()), "seed {seed}");
+        assert_eq!(count_beside_paused_partners(seed, 200).0, Ok(()), "seed {seed}");
         let (outcome, waited) = count_beside_paused_partners(seed, 1_000);
         assert_eq!(outcome, Err(Outcome::Unknown), "seed {seed}");
         assert!(waited <= WAIT_MAX, "seed {seed}: {waited:?}");
     }
+}
+
+#[test]
+fn jump_of_all_clocks_starves_no_reset() {
+    simulate(async {
+        let (world, client) = cluster(1).await;
+        let reset_beside_a_count = async || {
+            let read = client.get(BUCKET, KEY).await.unwrap().map().unwrap();
+            client.count(BUCKET, KEY, 1).await.unwrap();
+            let late_from = Instant::now() + Duration::from_millis(50);
+            let change = client.change(BUCKET, KEY).context(&read.context).in_order();
+            let change = change.on_unread(Unread::Replace, late_from);
+            let reset = change.assign(dynkv_proto::COUNTER_FIELD, "0").await;
+            reset.map(drop).map_err(|error| error.code())
+        };
+        assert_eq!(reset_beside_a_count().await, Ok(()));
+        (0..3).for_each(|node| world.set_skew(node, 3_000));
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(reset_beside_a_count().await, Err(Some(FailureCode::Context)));
+        // This one asks for the time, and does not wait for the answer.
+        _ = reset_beside_a_count().await;
+        assert_eq!(reset_beside_a_count().await, Ok(()));
+    });
 }
 
 /// Makes more changes than a map can remember, while `fault` keeps rounds from forgetting any.

@@ -26,9 +26,9 @@ use crate::{
 /// A node that has answered so recently needs no further question.
 const HEARD_WITHIN: Duration = Duration::from_millis(40);
 
-/// A stored write waits at least so long for its partners. To give it up leaves it unknown, and
-/// makes the clients change their leader.
-const STORED_WAIT: Duration = Duration::from_millis(240);
+/// A write that has begun waits at least so long for its partners. To give it up makes its client
+/// change the leader, and may leave it unknown.
+const PARTNERS_WAIT: Duration = Duration::from_millis(220);
 
 /// The number of nodes that are asked whether they react.
 const PARTNERS_MAX: usize = 3;
@@ -83,6 +83,7 @@ fn cut_off(core: &Core, context: &Context, partners: &[NodeId]) -> Failure {
 
 /// Returns a refusal if this node is cut off while the write waits for other nodes.
 pub(super) async fn until_cut_off(core: &Core, context: &Context, key: &Key) -> Failure {
+    let soonest = Instant::now() + PARTNERS_WAIT;
     // Most writes end before they would need the list of fallbacks.
     sleep(HEARD_WITHIN / 2).await;
     let partners = partners(core, context, key);
@@ -90,14 +91,8 @@ pub(super) async fn until_cut_off(core: &Core, context: &Context, key: &Key) -> 
         return std::future::pending().await;
     }
     join_all(partners.iter().map(|it| core.peers.until(*it, Liveness::Gone))).await;
-    cut_off(core, context, &partners)
-}
-
-/// Returns if this node is cut off, and has waited long enough for a write that it has stored.
-pub(super) async fn until_given_up(core: &Core, context: &Context, key: &Key) {
-    let soonest = Instant::now() + STORED_WAIT;
-    until_cut_off(core, context, key).await;
     sleep_until(soonest).await;
+    cut_off(core, context, &partners)
 }
 
 /// Takes back a write that the disk is late to begin, if another home replica can take it. Never

@@ -435,7 +435,7 @@ impl<'a> Replication<'a> {
         let late_at = begun + late_after(core, context, self.version.stamped.state.len());
         let mut is_late = false;
         // Boxed, so that the task of a plain put stays small.
-        let cut_off = context.is_once.then(|| Box::pin(once::until_given_up(core, context, key)));
+        let cut_off = context.is_once.then(|| Box::pin(once::until_cut_off(core, context, key)));
         let mut cut_off = OptionFuture::from(cut_off);
         // One timer is enough: `late_at` comes before the deadline.
         let mut timer = pin!(tokio::time::sleep_until(late_at));
@@ -443,7 +443,7 @@ impl<'a> Replication<'a> {
             tokio::select! {
                 biased;
                 Some(ack) = self.acks.next() => self.take(ack),
-                Some(()) = &mut cut_off => break,
+                Some(_) = &mut cut_off => break,
                 () = &mut timer => {
                     let now = Instant::now();
                     if now >= context.deadline {
