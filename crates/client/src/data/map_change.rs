@@ -541,6 +541,10 @@ impl ChangeMap {
         };
         let read = |frame: &Frame| if is_edit { read_edit(frame) } else { put::read(frame) };
         let stored = self.inner.call(routing, request, read).await;
+        if late_from.is_some() && is_refusal(&stored, FailureCode::Context) {
+            // After a jump of the clocks, each change would be late.
+            self.inner.check_time();
+        }
         if let Some(moment) = late_from
             && stored.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown)
         {

@@ -64,6 +64,11 @@ impl Inner {
         (sample.asked_at, sample.is_doubted) = (None, true);
     }
 
+    /// Asks again unless that has just been done, because the estimate may be behind.
+    pub(crate) fn check_time(&self) {
+        self.time.lock().asked_at.take_if(|at| at.elapsed() >= ASK_AGAIN);
+    }
+
     /// Advances the estimate to a time that has just passed, if it is behind.
     pub(crate) fn note_passed(&self, passed_ms: u64) {
         let now = Instant::now();
