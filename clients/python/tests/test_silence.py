@@ -86,6 +86,12 @@ class Blocking(Case):
         self.bucket(gateway.url, self.paused()).touch("k", 1)
         self.assertGreater(int(gateway.requests[1][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
 
+    def test_touch_without_a_quorum_gets_the_usual_deadline_elsewhere(self):
+        failing = self.gateway(refusal(503, "quorum", "unknown", code="quorum"))
+        other = self.gateway(OK)
+        self.bucket(failing.url, other.url).touch("k", 1)
+        self.assertGreater(int(other.requests[0][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
+
 
 class Asyncio(Blocking):
     connect = test_runtimes.awaited_bucket
