@@ -148,7 +148,8 @@ fn outlook(rows: &[NodeAnswer<NodeTransfers>], waiting: &[NodeId]) -> Vec<String
     let mut lines = Vec::new();
     let answered = || rows.iter().filter_map(NodeAnswer::answered).map(|(_, reply)| reply);
     if answered().all(|reply| reply.to_receive + reply.to_give_up == 0) {
-        let text = if answered().any(|reply| reply.misplaced) {
+        let members = rows.iter().filter(|row| !waiting.contains(&row.node));
+        let text = if members.filter_map(NodeAnswer::answered).any(|(_, reply)| reply.misplaced) {
             "partitions will move soon: the nodes that receive them are not ready yet, or cannot be reached"
         } else if !waiting.is_empty() {
             &format!("partitions will move when these nodes have joined: {}", text::join(waiting))
@@ -363,7 +364,9 @@ mod tests {
         if let Ok(reply) = &mut row.answer {
             reply.misplaced = true;
         }
-        assert!(as_text(&[row], &Sizes::default()).contains("will move soon"));
+        let rows = estimated(&[row], &Sizes::default());
+        assert!(super::as_text(&rows, &[]).contains("will move soon"));
+        assert!(super::as_text(&rows, &[id("n1")]).contains("have joined: n1"));
     }
 
     #[test]
