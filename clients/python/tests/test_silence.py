@@ -86,6 +86,21 @@ class Blocking(Case):
         self.bucket(gateway.url, self.paused()).touch("k", 1)
         self.assertGreater(int(gateway.requests[1][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
 
+    def test_touch_after_slow_ones_gets_more_time(self):
+        gateway = self.gateway(OK, OK)
+        bucket = self.bucket(gateway.url, self.paused())
+        self.patch("dynkv._silence.Liveness.is_silent").return_value = False
+        exchange = dynkv._http._Gateway.exchange
+
+        def delayed(*args):
+            time.sleep(0.5)
+            return exchange(*args)
+
+        with mock.patch("dynkv._http._Gateway.exchange", delayed):
+            bucket.touch("k", 1)
+        bucket.touch("k", 1)
+        self.assertGreater(int(gateway.requests[1][2]["Attempt-Deadline"]), gateway.time_ms + 700)
+
     def test_touch_without_a_quorum_gets_the_usual_deadline_elsewhere(self):
         failing = self.gateway(refusal(503, "quorum", "unknown", code="quorum"))
         other = self.gateway(OK)

@@ -160,6 +160,7 @@ class Transport:
         self._route = Route()
         # How long the latest writes took: those without a condition, and those with one.
         self._writes_s: list[deque[float]] = [deque(maxlen=8), deque(maxlen=8)]
+        self._touches_s: deque[float] = deque(maxlen=8)
         self.busy_maps = BusyMaps()
         self.quorum: str | None = None
         # They are kept, so that each remembers which gateway has answered last.
@@ -182,7 +183,8 @@ class Transport:
 
     def send(self, request: Request) -> Awaitable[Answer]:
         """Returns any answer that a repetition would not change. Raises RequestError."""
-        attempt = _Gateway.exchange if request.repeat_after_s is None else self._measure
+        is_measured = request.is_touch or request.repeat_after_s is not None
+        attempt = self._measure if is_measured else _Gateway.exchange
         # A silent gateway must leave time for another attempt.
         return self._repeat(request, attempt, self.timeout_s / 2)
 
@@ -190,7 +192,11 @@ class Transport:
         begun = time.monotonic()
         answer = await gateway.exchange(request, timeout_s)
         if answer.status == 200:
-            self._writes_s[request.is_conditional].append(time.monotonic() - begun)
+            took_s = time.monotonic() - begun
+            if request.is_touch:
+                self._touches_s.append(took_s)
+            if request.repeat_after_s is not None:
+                self._writes_s[request.is_conditional].append(took_s)
         return answer
 
     async def json(self, request: Request) -> Any:
@@ -358,7 +364,8 @@ class Transport:
                 gateway.close()
         now = time.monotonic()
         if request.is_touch and request.gives_up is not None:
-            deadline = now + min(_TOUCH_S, timeout_s)
+            usual_s = min(self._touches_s.copy(), default=0.0)
+            deadline = now + min(max(_TOUCH_S, 1.5 * usual_s), timeout_s)
             request.times = lambda _: self._clock.headers(None, deadline)
             return deadline
         repeat_after = None if request.repeat_after_s is None else now + request.repeat_after_s
