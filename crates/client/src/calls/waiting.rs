@@ -54,10 +54,10 @@ const CONDITION_WAIT: Duration = Duration::from_millis(50);
 /// It then waits until this time after its beginning for the answer of that leader.
 pub(crate) const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// A write that cannot be repeated waits so long after it was sent for a node that is gone.
-const GONE_WAIT: Duration = Duration::from_millis(140);
-/// If its node only falters, it also waits until this time after its beginning.
-const FALTERING_WAIT: Duration = Duration::from_millis(220);
+/// A write that cannot be repeated waits for a node that is gone or falters until these times after
+/// its beginning, and after it was sent.
+const ONCE_WAIT: Duration = Duration::from_millis(220);
+const SENT_WAIT: Duration = Duration::from_millis(140);
 
 /// A node that has answered so lately gets such a write without a probe.
 pub(crate) const HEARD_WITHIN: Duration = Duration::from_millis(40);
@@ -172,6 +172,9 @@ impl Waiting {
             let at = moment + self.transfer();
             if facts.now < at { Step::Wait(Some(at)) } else { Step::Abandon }
         };
+        let give_up = |far: Duration| {
+            abandon_at((self.began_at + ONCE_WAIT + far).max(self.sent_at + SENT_WAIT))
+        };
         let step = match self.policy {
             // This process was paused, and may not have read the answer yet.
             _ if self.planned.is_some_and(|planned| facts.now > planned + OWN_PAUSE) => {
@@ -181,12 +184,9 @@ impl Waiting {
             RetryPolicy::Promised if facts.liveness >= Liveness::Faltering => {
                 abandon_at(self.sent_at + CONDITION_WAIT)
             }
-            RetryPolicy::AtMostOnce if facts.liveness == Liveness::Gone => {
-                abandon_at(self.sent_at + GONE_WAIT)
-            }
+            RetryPolicy::AtMostOnce if facts.liveness == Liveness::Gone => give_up(Duration::ZERO),
             RetryPolicy::AtMostOnce if facts.liveness == Liveness::Faltering => {
-                let due_at = self.began_at + FALTERING_WAIT + 4 * self.farthest;
-                abandon_at(due_at.max(self.sent_at + GONE_WAIT))
+                give_up(4 * self.farthest)
             }
             _ => Step::Wait(None),
         };

@@ -86,23 +86,23 @@ fn failover_leaves_one_count_unknown() {
     assert_eq!(unknown.iter().max(), Some(&1), "{unknown:?}");
 }
 
-/// Adds 1 while the other replicas of its leader are paused. Returns the outcome and the wait.
-fn count_beside_paused_partners(seed: u64, paused_ms: u64) -> (Result<(), Outcome>, Duration) {
+/// Adds 1 while these home replicas are paused, of which 0 leads. Returns the outcome and the wait.
+fn count_in_a_pause(seed: u64, homes: &[usize], ms: u64) -> (Result<(), Outcome>, Duration) {
     simulate(async {
         let (world, client) = cluster(seed).await;
         let view = client.view();
         let partition = Position::of(BUCKET, KEY.as_bytes()).partition(view.ring().partitions());
-        let leader = view.ring().homes(partition)[0];
+        let paused = Vec::from_iter(homes.iter().map(|at| view.ring().homes(partition)[*at]));
         let set_paused = |is_paused| {
-            let partners = (0..3).filter(|node| world.hosts[*node].id != leader);
-            partners.for_each(|node| world.set_paused(node, is_paused));
+            let nodes = (0..3).filter(|node| paused.contains(&world.hosts[*node].id));
+            nodes.for_each(|node| world.set_paused(node, is_paused));
         };
         for _ in 0..10 {
             client.count(BUCKET, KEY, 1).await.unwrap();
         }
         let pause = async {
             set_paused(true);
-            sleep(Duration::from_millis(paused_ms)).await;
+            sleep(Duration::from_millis(ms)).await;
             set_paused(false);
         };
         let add = async {
@@ -115,12 +115,12 @@ fn count_beside_paused_partners(seed: u64, paused_ms: u64) -> (Result<(), Outcom
 }
 
 #[test]
-fn count_outlasts_a_short_pause_of_its_partners() {
-    for seed in 0..3 {
-        assert_eq!(count_beside_paused_partners(seed, 200).0, Ok(()), "seed {seed}");
-        let (outcome, waited) = count_beside_paused_partners(seed, 1_000);
-        assert_eq!(outcome, Err(Outcome::Unknown), "seed {seed}");
-        assert!(waited <= WAIT_MAX, "seed {seed}: {waited:?}");
+fn count_outlasts_only_a_short_pause() {
+    for (seed, homes) in (0..).zip([&[0][..], &[1, 2], &[0, 1, 2]]) {
+        assert_eq!(count_in_a_pause(seed, homes, 200).0, Ok(()), "{homes:?}");
+        let (outcome, waited) = count_in_a_pause(seed, homes, 1_000);
+        assert_eq!(outcome, Err(Outcome::Unknown), "{homes:?}");
+        assert!(waited <= WAIT_MAX, "{homes:?}: {waited:?}");
     }
 }
 
