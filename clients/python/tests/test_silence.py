@@ -82,9 +82,12 @@ class Blocking(Case):
         self.assertGreater(int(gateway.requests[1][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
 
     def test_slow_touch_gets_the_usual_deadline(self):
-        gateway = self.gateway(refusal(504, "timeout", "unknown", code="timeout"), OK)
-        self.bucket(gateway.url, self.paused()).touch("k", 1)
-        self.assertGreater(int(gateway.requests[1][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
+        for code in "timeout", "quorum", "no_answer":
+            gateway = self.gateway(refusal(504, code, "unknown", code=code), OK)
+            other = self.gateway(OK)
+            self.bucket(gateway.url, other.url).touch("k", 1)
+            self.assertEqual(other.requests, [], code)
+            self.assertGreater(int(gateway.requests[1][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
 
     def test_touch_after_slow_ones_gets_more_time(self):
         gateway = self.gateway(OK, OK)
@@ -100,12 +103,6 @@ class Blocking(Case):
             bucket.touch("k", 1)
         bucket.touch("k", 1)
         self.assertGreater(int(gateway.requests[1][2]["Attempt-Deadline"]), gateway.time_ms + 700)
-
-    def test_touch_without_a_quorum_gets_the_usual_deadline_elsewhere(self):
-        failing = self.gateway(refusal(503, "quorum", "unknown", code="quorum"))
-        other = self.gateway(OK)
-        self.bucket(failing.url, other.url).touch("k", 1)
-        self.assertGreater(int(other.requests[0][2]["Attempt-Deadline"]), PATIENCE_S * 1000)
 
 
 class Asyncio(Blocking):

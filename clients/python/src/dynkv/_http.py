@@ -291,9 +291,10 @@ class Transport:
                 failure = _no_answer(gateway, error, request, outcome)
             if failure.code == "no_answer":
                 unanswered.add(at)
-            needs_time = may_leave and request.is_touch and failure.code in ("late", "timeout")
-            if request.is_touch and failure.status:
-                # A gateway has answered. The cause may be that `_TOUCH_S` is too short.
+            # This gateway has answered, so the touch gets more time than `_TOUCH_S` there.
+            is_slow = failure.code == "late" or failure.status == 504
+            needs_time = may_leave and request.is_touch and is_slow
+            if needs_time:
                 may_leave = False
             # The first `late` corrects the client's time. A second may be the gateway's fault.
             was_late = (needs_time or failure.code == "late") and not was_late
