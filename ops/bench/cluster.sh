@@ -53,30 +53,3 @@ stop_node() { ask stop "n$1" "$2"; }
 
 # metric NODE NAME: one figure of `dyn metrics`; empty if the node does not answer.
 metric() { ("$DYN" metrics "n$1" 2>/dev/null || true) | awk -v name="dynkv_$2" '$1 == name { print $2 }'; }
-
-# foreground SECONDS: prints p50 and p99 of gets and puts, in us, with $rate operations per second
-# on $keys keys.
-foreground() {
-    "$DYN" bench --phases f --keys "$keys" --popularity uniform --rate "$rate" --in-flight 1000 --seconds "$1" --warm-up 1 --json 2>/dev/null |
-        python3 -c '
-import json, sys
-latency = json.load(sys.stdin)["phases"][0]["latency_us"]
-print(" ".join("{}: p50 {:.0f} p99 {:.0f} us;".format(name, of["p50"], of["p99"]) for name, of in latency.items()))'
-}
-
-# windows NAME COUNT: measures that many windows of 20 s, and keeps them for `medians`.
-windows() {
-    local _
-    for _ in $(seq 1 "$2"); do echo "$1: $(foreground 20)" | tee -a "$dir/windows-$1"; done
-}
-
-# medians NAME: prints the medians of these windows, with the least and the greatest value.
-medians() { python3 -c '
-import re, statistics, sys
-figures = {}
-for line in open(sys.argv[2]):
-    for name, p50, p99 in re.findall(r"([\w-]+): p50 (\d+) p99 (\d+) us", line):
-        figures.setdefault(f"{name} p50", []).append(int(p50))
-        figures.setdefault(f"{name} p99", []).append(int(p99))
-for name, of in figures.items():
-    print(f"{sys.argv[1]}, {len(of)} windows: {name} median {statistics.median(of):.0f} ({min(of)} to {max(of)}) us")' "$1" "$dir/windows-$1"; }
