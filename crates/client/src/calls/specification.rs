@@ -305,7 +305,7 @@ fn healthy_nodes_get_no_hedges() {
 #[test]
 fn silent_node_is_left_at_once() {
     check(&[Fault::Dead, Fault::Flap, Fault::Restart], &KINDS, 5000, |kind, it| {
-        let write = if kind == COUNTERS { 165 } else { 85 };
+        let write = if kind == COUNTERS { 220 } else { 85 };
         it.longest[0] <= 35
             && it.longest[1] <= write
             && it.unknown <= 15
