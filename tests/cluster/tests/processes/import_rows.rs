@@ -377,7 +377,8 @@ fn no_form_of_a_backup_becomes_values() {
     fs::write(path("site/notes"), "dynkv snapshot runs at night\n").unwrap();
     import("site --dry-run").ok();
     std::os::unix::fs::symlink(path("data-n3"), path("site/link")).unwrap();
-    import("site --dry-run").fails(3, "is not a file but a link");
+    let ran = import("site --dry-run");
+    assert!(ran.code == Some(3) && ran.stderr.contains("is not a file but a link"), "{ran:?}");
     fs::write(path("backups/s/keys.ndjson"), r#"{"key": "k", "value": "v"}"#).unwrap();
     import("backups/s/keys.ndjson --dry-run").ok();
 }
