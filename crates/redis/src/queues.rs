@@ -73,7 +73,8 @@ impl Job {
         found: &Found,
     ) -> Result<bool, Error> {
         let Some((name, writes)) = self.copies_over(found) else { return Ok(false) };
-        let (assigned, is_ordered) = (Assigned::of(&read.siblings), key.rules(found).is_ordered());
+        let assigned = Assigned::of(&read.siblings);
+        let is_ordered = key.rules(found).is_ordered();
         // Each further read before the write gives the writers of a busy key time to refuse it.
         if self.checked.as_ref().is_some_and(|it| !assigned.may_be_copied_since(it, is_ordered)) {
             return Ok(false);
@@ -101,8 +102,9 @@ impl Queues {
         peer: Peer,
     ) -> Result<Done, Reply> {
         let (replies, answered) = oneshot::channel();
-        let (deadline, starves_since, checked) = (key.deadline, None, None);
-        self.push(key, Job { operations, deadline, starves_since, checked, peer, replies });
+        let deadline = key.deadline;
+        let job = Job { operations, deadline, starves_since: None, checked: None, peer, replies };
+        self.push(key, job);
         let text = "the gateway has stopped or crashed during the command: read the key";
         answered.await.unwrap_or_else(|_| Err(Reply::Error(UNKNOWN, text.into())))
     }
