@@ -18,9 +18,9 @@ use crate::signals::{Reload, Stop};
 
 /// Answer HTTP requests without being a node
 ///
-/// A gateway keeps no data, so any number of them can run. Clients need a certificate of the
-/// cluster, and may do what its role allows. The gateway itself can do no more than the role in its
-/// cluster file. It reads its files again when they change, and on SIGHUP.
+/// A gateway keeps no data, so any number of them can run. Clients need a token or a
+/// certificate, and may do what its role allows. The gateway itself can do no more than the role in
+/// its cluster file. It reads its files again when they change, and on SIGHUP.
 #[derive(Debug, Args)]
 #[command(mut_args = with_variable)]
 pub(crate) struct Gateway {

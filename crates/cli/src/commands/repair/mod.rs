@@ -17,8 +17,8 @@ use crate::{output, text};
 
 /// Compare replicas and repair differences now
 ///
-/// Each pair of nodes does this every five seconds by itself. The command is for when you do not
-/// want to wait, or want to watch, for example after the loss of a disk.
+/// Each pair of nodes does this by itself every 5 to 30 s. The command is for when you do not want
+/// to wait, or want to watch, for example after the loss of a disk.
 #[derive(Debug, Args)]
 pub(crate) struct Repair {
     #[command(subcommand)]

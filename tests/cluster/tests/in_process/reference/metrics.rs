@@ -46,7 +46,7 @@ At `/metrics`, each of these also has the label `node`, with the id of the node.
 const GATEWAY: &str = "
 ## Metrics of a gateway
 
-These metrics count the requests over HTTP and gRPC.
+These metrics count the requests over HTTP, gRPC and the Redis port.
 ";
 
 const DEPRECATED: &str = "
