@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import Any
 
 import regions
-from expiry import disk_mb
 from nodes import HTTP, Nodes, cluster
 
 TURNOVERS_PER_ROW = 5
@@ -37,6 +36,17 @@ GOAL = 1.5
 MEMORY_BYTES = 512 * 1024 * 1024
 
 Row = dict[str, float]
+
+
+def disk_mb(folder: Path) -> float:
+    """The space that the files below `folder` take."""
+    blocks = 0
+    for path in folder.rglob("*"):
+        try:
+            blocks += path.stat().st_blocks
+        except FileNotFoundError:
+            continue
+    return blocks * 512 / 1e6
 
 
 @dataclass
