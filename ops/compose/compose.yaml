@@ -2,7 +2,7 @@
 name: dynkv
 
 x-dyn: &dyn
-  image: ${DYNKV_IMAGE:-dynkv:0.1.8}
+  image: ${DYNKV_IMAGE:-dynkv:0.2.0}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
