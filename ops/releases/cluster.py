@@ -20,6 +20,7 @@ COMMITS = {
     "0.1.5": "58adac9",
     "0.1.6": "e0ca06b",
     "0.1.7": "d1dd18d",
+    "0.1.8": "83a70aa4",
 }
 # These lack expiry, conditions, maps and revocations, and their stores have the old layout.
 EARLY = ("0.1.0", "0.1.1")

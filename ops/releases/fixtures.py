@@ -9,17 +9,20 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 from cluster import (
     COMMITS,
     EARLY,
     NODES,
+    PARTITIONS,
     WITHOUT_COUNTERS,
     WITHOUT_ONE_LIFE,
     WITHOUT_REDIS,
     Cluster,
     build,
     checkout,
+    expect,
     wait,
 )
 from features import check_keepers
@@ -35,6 +38,12 @@ REGIONS = "regions"
 # A second fixture of a release, with enough hosts for the limit of keepers.
 KEEPERS = "0.1.4-keepers"
 KEEPERS_HOSTS = [f"n{number + 1}" for number in range(11)]
+# Further fixtures of 0.1.8, and their features that are off. The first one rules out the others.
+FEATURES_OFF = {
+    "0.1.8-no-moving": ["moving", "regions", "keepers"],
+    "0.1.8-no-keepers": ["keepers"],
+    "0.1.8-no-resilience": ["resilience", "regions", "keepers", "sums"],
+}
 
 
 def write(cluster: Cluster, name: str, count: int) -> list[str]:
@@ -315,6 +324,92 @@ def fill_keepers(cluster: Cluster) -> None:
     cluster.close()
 
 
+def found_without(cluster: Cluster, founder: Path, off: list[str], nodes: list[str]) -> None:
+    """Lets `founder` found a cluster that lacks these features. Then the release takes over."""
+    cluster.nodes.variables["WITHOUT"] = ",".join(off)
+    for node in nodes:
+        cluster.start(node, founder)
+    cluster.nodes.create(f"--partitions {PARTITIONS}", client="--days 36000")
+    cluster.settle()
+    del cluster.nodes.variables["WITHOUT"]
+    for node in nodes:
+        cluster.stop(node)
+    for node in nodes:
+        cluster.start(node, cluster.dyn)
+    cluster.settle()
+
+
+def write_alone(cluster: Cluster) -> None:
+    """Stops all hosts but n5. Its two nodes acknowledge writes, as a home and as a fallback."""
+    nodes = ["n5", "n5-2"]
+
+    def locate(key: str, more: str = "") -> Any:
+        return json.loads(cluster.run(f"ring locate {key} {more} --json", codes=(0, 5)))
+
+    def is_suited(key: str) -> bool:
+        homes = {it["node"] for it in locate(key)["home_replicas"]}
+        return "n2" not in homes and len(homes.intersection(nodes)) == 1
+
+    keys = [key for number in range(24) if is_suited(key := f"plain/alone{number}")][:3]
+    expect("the number of suited keys", len(keys), 3)
+    for node in "n1", "n3", "n4":
+        cluster.stop(node)
+    for key in keys:
+        cluster.run(f"put {key} only-on-n5 --blind -w 2")
+    alone = {
+        "host": "n5",
+        "nodes": nodes,
+        "keys": [cluster.get(key) for key in keys],
+        "located": [locate(key, "--versions") for key in keys],
+    }
+    (cluster.folder / "alone.json").write_text(json.dumps(alone))
+
+
+def fill_without(cluster: Cluster, founder: Path, off: list[str]) -> None:
+    """A cluster that lacks features takes a backup. Then n2 misses the last writes."""
+
+    def save(name: str, text: str) -> None:
+        (cluster.folder / name).write_text(text)
+
+    def write_all(name: str, count: int) -> list[str]:
+        keys = write(cluster, name, count) + write_data(cluster, name)
+        return keys + write_counters(cluster, name) + write_lives(cluster, name)
+
+    has_lone_host = "resilience" in off
+    found_without(cluster, founder, off, NODES[:4] if has_lone_host else cluster.names)
+    if has_lone_host:
+        cluster.add_second_node("n5")
+        cluster.start("n5", cluster.dyn, "--join")
+        cluster.settle()
+        # With n5 as a seed.
+        (cluster.folder / "admin.toml").unlink()
+        client = "cert client ops --role admin --ca ca --days 36000 --out admin.toml"
+        cluster.run(f"{client} {cluster.nodes.seeds()}")
+    cluster.run("bucket set times conflict=lww")
+    cluster.run("bucket set plain siblings_max=7 dw=2 grace_ms=3153600000000")
+    cluster.run("bucket set sessions ttl=36500d")
+    cluster.run("bucket set logins delete_wins=true grace_ms=3153600000000")
+    cluster.run("bucket set lives one_life=true ttl=90y grace_ms=3153600000000")
+    revoke(cluster)
+    keys = write_all("first", 120)
+    save("keys-of-backups.json", json.dumps([cluster.get(key) for key in keys]))
+    cluster.run("snapshot backup s --to backups")
+    save("features.json", features := cluster.run("cluster features --json"))
+    found = [it["feature"] for it in json.loads(features)["features"] if it["state"] != "on"]
+    expect("the features that are off", found, off)
+    cluster.stop("n2")
+    for key in keys[:10]:
+        cluster.run(f"delete {key} -w 3")
+    keys += write_all("hinted", 10)
+    save("keys.json", json.dumps([cluster.get(key) for key in keys]))
+    save("hints.json", cluster.run("hints list --json", codes=(0, 5)))
+    if has_lone_host:
+        write_alone(cluster)
+    else:
+        cluster.stop("n1")
+    cluster.close()
+
+
 def fill_dev(cluster: Cluster) -> None:
     """Makes a folder of `dyn dev`."""
     cluster.nodes.spawn("dev", "dev --dir dev --nodes 5")
@@ -327,16 +422,27 @@ def fill_dev(cluster: Cluster) -> None:
 def main() -> None:
     """Writes the fixture of one release."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("release", choices=[*COMMITS, CHECKOUT, REGIONS, KEEPERS])
+    parser.add_argument("release", choices=[*COMMITS, CHECKOUT, REGIONS, KEEPERS, *FEATURES_OFF])
     parser.add_argument("--old", type=Path, help="`dyn` of that release, instead of building it")
+    parser.add_argument(
+        "--founder",
+        type=Path,
+        help="`dyn` whose NodeConfig::features lacks those that the variable WITHOUT names",
+    )
     args = parser.parse_args()
-    writer = args.release.removesuffix("-keepers")
+    off = FEATURES_OFF.get(args.release)
+    if off and not args.founder:
+        parser.error(f"{args.release} needs --founder")
+    writer = "0.1.8" if off else args.release.removesuffix("-keepers")
     dyn = args.old.resolve() if args.old else build(checkout(writer) if writer in COMMITS else ROOT)
-    names = KEEPERS_HOSTS if args.release == KEEPERS else NODES
+    names = KEEPERS_HOSTS if args.release.endswith("-keepers") else NODES
     out = ROOT / "tests" / "cluster" / "fixtures" / f"{args.release}.tar.gz"
     with tempfile.TemporaryDirectory() as folder:
         with closing(Cluster(writer, dyn, Path(folder), HOST, names)) as cluster:
-            {REGIONS: fill_regions, KEEPERS: fill_keepers}.get(args.release, fill)(cluster)
+            if off:
+                fill_without(cluster, args.founder.resolve(), off)
+            else:
+                {REGIONS: fill_regions, KEEPERS: fill_keepers}.get(args.release, fill)(cluster)
             if args.release in COMMITS:
                 fill_dev(cluster)
         options = ["--sparse", "--numeric-owner", "--exclude=*.log", "--exclude=*.out"]
