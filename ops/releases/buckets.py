@@ -3,16 +3,18 @@
 Each looks like a bucket of plain values, so that one writer can check them all.
 """
 
-import importlib
+import importlib.util
 import json
 import ssl
 import sys
 from collections import Counter
 from pathlib import Path
+from types import ModuleType
 from typing import Any, Protocol
 
-from cluster import ANSWERED, ATTEMPTS_MAX, EARLY, WITHOUT_COUNTERS, Cluster, checkout, expect, wait
+from cluster import ANSWERED, Cluster, expect, wait
 
+ATTEMPTS_MAX = 5
 TTL_MS = 3_600_000
 # The bucket whose maps have one life. The other ways use the bucket `b`.
 LIVES = "hashes"
@@ -32,7 +34,7 @@ class Bucket(Protocol):
 
 
 class DataClient(Protocol):
-    """A client that has the feature `data`. The last four methods need `counters`."""
+    """What the checks need for conditions, lifetimes, maps and counters."""
 
     def read(self, key: str) -> tuple[str | None, str, float | None]:
         """The value of a key, its tag, and the milliseconds until it expires."""
@@ -131,14 +133,25 @@ class Command:
         self.cluster.run(f"touch b/{key} --ttl {ttl_ms}ms", self.dyn)
 
 
-class Python:
-    """The Python client of the release as a `DataClient`, with all nodes as gateways."""
+def import_client(name: str, sources: Path) -> ModuleType:
+    """Imports the Python client of these sources as `name`, so that two versions can coexist."""
+    path = sources / "clients" / "python" / "src" / "dynkv" / "__init__.py"
+    spec = importlib.util.spec_from_file_location(name, path)
+    if not spec or not spec.loader:
+        raise ImportError(f"{path} is no module")
+    package = importlib.util.module_from_spec(spec)
+    sys.modules[name] = package
+    spec.loader.exec_module(package)
+    return package
 
-    def __init__(self, cluster: Cluster) -> None:
-        sys.path.insert(0, str(checkout(cluster.release) / "clients" / "python" / "src"))
-        self.package = importlib.import_module("dynkv")
-        store = self.package.connect(
-            *(f"https://{address}" for address in cluster.gateways.values()),
+
+class Python:
+    """A version of the Python client as a `DataClient`."""
+
+    def __init__(self, cluster: Cluster, package: ModuleType, gateways: list[str]) -> None:
+        self.package = package
+        store = package.connect(
+            *(f"https://{cluster.gateways[name]}" for name in gateways),
             token=cluster.run("cert token app --role writer --ca ca").strip(),
             tls=ssl.create_default_context(cafile=cluster.folder / "ca" / "ca.pem"),
         )
@@ -318,20 +331,17 @@ class Counters:
 
 
 def of_dyn(cluster: Cluster, dyn: Path) -> list[Bucket]:
-    """All ways in which `dyn` can use a cluster of the release."""
+    """All ways in which `dyn` uses a cluster."""
     command = Command(cluster, dyn)
-    return [command, *with_data(cluster, command)]
+    return [command, *with_data(command), MapsWithOneLife(cluster, dyn)]
 
 
-def of_python(cluster: Cluster) -> list[Bucket]:
-    """The same for the release's Python client."""
-    python = Python(cluster)
-    return [python.bucket, *with_data(cluster, python)]
+def of_python(cluster: Cluster, package: ModuleType, gateways: list[str]) -> list[Bucket]:
+    """All ways in which a Python client uses these gateways."""
+    python = Python(cluster, package, gateways)
+    return [python.bucket, *with_data(python)]
 
 
-def with_data(cluster: Cluster, client: DataClient) -> list[Bucket]:
-    """The ways that need the features `data` and `counters`, if the release has them."""
-    ways: list[Bucket] = [] if cluster.release in EARLY else [Sessions(client), Maps(client)]
-    if cluster.release not in WITHOUT_COUNTERS:
-        ways += [TouchedSessions(client), Counters(client)]
-    return ways
+def with_data(client: DataClient) -> list[Bucket]:
+    """The ways that use conditions, lifetimes, maps and counters."""
+    return [Sessions(client), Maps(client), TouchedSessions(client), Counters(client)]

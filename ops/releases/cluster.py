@@ -1,4 +1,4 @@
-"""Builds released commits, and runs clusters of them on the loopback interface."""
+"""Builds the last release and the checkout, and runs clusters on the loopback interface."""
 
 import json
 import os
@@ -8,45 +8,25 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from nodes import ROOT, CommandError, Nodes
+from nodes import ROOT, Nodes
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-COMMITS = {
-    "0.1.0": "f46f597",
-    "0.1.1": "14acea5",
-    "0.1.2": "564d461",
-    "0.1.3": "830bb09",
-    "0.1.4": "be465a4",
-    "0.1.5": "58adac9",
-    "0.1.6": "e0ca06b",
-    "0.1.7": "d1dd18d",
-    "0.1.8": "83a70aa4",
-}
-# These lack expiry, conditions, maps and revocations, and their stores have the old layout.
-EARLY = ("0.1.0", "0.1.1")
-# These lack counters, touches, quotas, backup folders and hosts with several nodes.
-WITHOUT_COUNTERS = (*EARLY, "0.1.2")
-# These lack sums of tallies and the Redis port.
-WITHOUT_REDIS = (*WITHOUT_COUNTERS, "0.1.3", "0.1.4")
-# These lack maps with one life.
-WITHOUT_ONE_LIFE = (*WITHOUT_REDIS, "0.1.5")
+# The last release.
+RELEASE = "0.1.8"
+COMMIT = "83a70aa4"
 NODES = ["n1", "n2", "n3", "n4", "n5"]
 PARTITIONS = 64
 REPLICAS = 3
 WAIT_S = 120
-# `dyn` of 0.1.1 can end with this code while a seed stops, and must be repeated:
-# docs/upgrading-old-releases.md.
-UNREACHABLE = 6
-ATTEMPTS_MAX = 5
 # The exit codes of a get that has an answer: a value, none, siblings.
 ANSWERED = (0, 1, 4)
 
 
-def checkout(release: str) -> Path:
-    """The sources of a release."""
-    folder = TARGET / "releases" / release
+def released_sources() -> Path:
+    """The sources of the last release."""
+    folder = TARGET / "releases" / RELEASE
     if not (folder / "Cargo.toml").exists():
-        archive = subprocess.check_output(["git", "archive", COMMITS[release]], cwd=ROOT)
+        archive = subprocess.check_output(["git", "archive", COMMIT], cwd=ROOT)
         folder.mkdir(parents=True, exist_ok=True)
         subprocess.run(["tar", "xm"], input=archive, cwd=folder, check=True)
     return folder
@@ -79,21 +59,17 @@ def expect(what: str, found: object, wanted: object) -> None:
 
 
 class Cluster:
-    """The nodes `names`, with their files in `folder`. Commands use `dyn` of `release`."""
+    """The nodes `names`, with their files in `folder`. Commands use `dyn` by default."""
 
-    def __init__(
-        self, release: str, dyn: Path, folder: Path, host: str, names: list[str] = NODES
-    ) -> None:
-        http = release != "0.1.0"
-        self.release = release
+    def __init__(self, dyn: Path, folder: Path, host: str, names: list[str] = NODES) -> None:
         self.names = names
         self.dyn = dyn
         self.folder = folder
         self.nodes = Nodes(dyn, folder, "--data-dir data-{node}", host, keeps_logs=True)
-        self.gateways = dict.fromkeys(names, f"{host}:0") if http else {}
-        has_redis = release not in WITHOUT_REDIS
-        self.redis_ports = dict.fromkeys(names, f"{host}:0") if has_redis else {}
-        #: The processes that `settle` has seen serving, and that `stop` has not signalled since.
+        #: The addresses of HTTP and of the Redis port, in nodes and in separate gateways.
+        self.gateways = dict.fromkeys(names, f"{host}:0")
+        self.redis_ports = dict.fromkeys(names, f"{host}:0")
+        #: The processes that were seen serving, and that `stop` has not signalled since.
         self.serving: set[str] = set()
         self.run("cert ca --cluster shop --dir ca --days 36500")
         self.node_counts = dict.fromkeys(names, 1)
@@ -102,7 +78,7 @@ class Cluster:
 
     def certify(self, node: str, more: str = "") -> None:
         """Writes the certificate file of a process."""
-        names = f"--host {self.nodes.host} --host 127.0.0.1" if self.gateways else ""
+        names = f"--host {self.nodes.host} --host 127.0.0.1"
         self.run(f"cert node {node} --ca ca --out certs --days 36000 {names} {more}")
 
     def add_second_node(self, node: str) -> None:
@@ -112,14 +88,6 @@ class Cluster:
 
     def run(self, words: str, dyn: Path | None = None, codes: tuple[int, ...] = (0,)) -> str:
         """Runs a command of `dyn`, and returns its output."""
-        may_give_up = self.release in EARLY and (dyn or self.dyn) == self.dyn
-        for _ in range(ATTEMPTS_MAX - 1 if may_give_up else 0):
-            try:
-                return self.nodes.run(words, codes, dyn, WAIT_S)
-            except CommandError as error:
-                if error.code != UNREACHABLE or "it was not asked" not in str(error):
-                    raise
-            print("repeated: the released dyn gave up before it had asked all seeds", flush=True)
         return self.nodes.run(words, codes, dyn, WAIT_S)
 
     def get(self, words: str, dyn: Path | None = None) -> Any:
@@ -128,13 +96,21 @@ class Cluster:
 
     def start(self, node: str, dyn: Path, more: str = "") -> None:
         """Starts a node, at the addresses of its last run."""
-        http = f"--http {self.gateways[node]}" if self.gateways else ""
-        redis = f"--redis {self.redis_ports[node]}" if self.redis_ports else ""
-        self.nodes.start(node, f"{http} {redis} {more}", self.node_counts[node], dyn)
-        if self.gateways:
-            self.gateways[node] = self.nodes.event(node, "http")["http"]
-        if self.redis_ports:
-            self.redis_ports[node] = self.nodes.event(node, "redis")["redis"]
+        ports = f"--http {self.gateways[node]} --redis {self.redis_ports[node]}"
+        self.nodes.start(node, f"{ports} {more}", self.node_counts[node], dyn)
+        self.gateways[node] = self.nodes.event(node, "http")["http"]
+        self.redis_ports[node] = self.nodes.event(node, "redis")["redis"]
+
+    def start_gateway(self, name: str, dyn: Path) -> None:
+        """Starts a gateway in a process of its own."""
+        self.certify(name)
+        ports = f"--http {self.nodes.host}:0 --redis {self.nodes.host}:0"
+        tls = f"--http-certificate certs/{name}.pem --http-key certs/{name}.key"
+        self.nodes.spawn(name, f"gateway --json --cluster admin.toml {ports} {tls}", dyn)
+        listening = self.nodes.event(name, "listening")
+        self.gateways[name] = listening["http"]
+        self.redis_ports[name] = listening["redis"]
+        self.serving.add(name)
 
     def create(self, nodes: list[str]) -> None:
         """Starts these nodes, and founds the cluster."""
@@ -142,13 +118,13 @@ class Cluster:
             self.start(node, self.dyn)
         self.nodes.create(f"--partitions {PARTITIONS}", client="--days 36000")
 
-    def settle(self, dyn: Path | None = None) -> None:
+    def settle(self) -> None:
         """Waits until all nodes serve, nothing moves and no hint waits."""
-        for node in self.nodes.processes:
+        for node in self.nodes.processes.keys() & self.names:
             self.nodes.events(node, "serving", self.node_counts[node])
             self.serving.add(node)
-        wait("transfers", lambda: self.run("transfers", dyn, (0, 5)).startswith("nothing moves"))
-        wait("hints", lambda: self.run("hints list", dyn, (0, 5)).startswith("no hints"))
+        wait("transfers", lambda: self.run("transfers", codes=(0, 5)).startswith("nothing moves"))
+        wait("hints", lambda: self.run("hints list", codes=(0, 5)).startswith("no hints"))
 
     def stop(self, name: str) -> None:
         """Stops a process gracefully."""

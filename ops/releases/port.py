@@ -38,9 +38,9 @@ def read_reply(stream: BufferedIOBase) -> Reply:
 class Port:
     """Uses the bucket `redis` through one gateway after the other, like a balancer."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, gateways: list[str]) -> None:
         self.cluster = cluster
-        self.turns = deque(cluster.names)
+        self.turns = deque(gateways)
         self.token = cluster.run("cert token redis --role writer --ca ca").strip()
         self.tls = ssl.create_default_context(cafile=cluster.folder / "ca" / "ca.pem")
 
@@ -49,7 +49,7 @@ class Port:
 
         If the connection is lost, the next gateway gets all the commands again.
         """
-        for _ in self.cluster.names:
+        for _ in range(len(self.turns)):
             self.turns.rotate()
             node = self.turns[0]
             if node not in self.cluster.serving:
@@ -114,7 +114,7 @@ class Hashes(Strings):
         return self.port.run(f"HSET {key} field {value}")
 
 
-def of_redis(cluster: Cluster) -> list[Bucket]:
-    """The ways in which a Redis client uses a cluster. A repeated command does them no harm."""
-    port = Port(cluster)
+def of_redis(cluster: Cluster, gateways: list[str]) -> list[Bucket]:
+    """The ways in which a Redis client uses these gateways. A repeated command does no harm."""
+    port = Port(cluster, gateways)
     return [Strings(port), Hashes(port)]

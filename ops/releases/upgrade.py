@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
-"""Upgrades the nodes of a release to this checkout, under checked reads and writes.
+"""Upgrades a cluster of the last release to this checkout and back, under checked requests.
 
-The nodes restart one by one, and one of them goes back once. Those of 0.1.0 restart together.
-Then the features that the release lacks are enabled and used.
+The nodes restart one by one, beside clients and gateways of both versions.
 Fails if a request fails, or if a read differs from the last acknowledged write.
 """
 
@@ -16,20 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from buckets import LIVES, Bucket, MapsWithOneLife, of_dyn, of_python
-from cluster import (
-    COMMITS,
-    EARLY,
-    NODES,
-    REPLICAS,
-    WITHOUT_ONE_LIFE,
-    Cluster,
-    build,
-    checkout,
-    expect,
-    wait,
-)
-from features import use_features
+from buckets import LIVES, Bucket, import_client, of_dyn, of_python
+from cluster import NODES, RELEASE, REPLICAS, Cluster, build, expect, released_sources, wait
+from features import read_kept, use_features
 from nodes import ROOT
 from port import of_redis
 
@@ -96,104 +84,76 @@ def load(writers: list[Writer]) -> Iterator[Callable[[], None]]:
             run.result()
 
 
-def one_by_one(cluster: Cluster, new: Path) -> list[Writer]:
-    """Restarts the nodes in turn, beside old and new clients."""
-    old, release = cluster.dyn, cluster.release
+def start_clients(cluster: Cluster, new: Path) -> list[Writer]:
+    """Starts a separate gateway of each version. Returns the writers for all ways to the nodes."""
+    old_python = import_client("old_dynkv", released_sources())
+    new_python = import_client("new_dynkv", ROOT)
     writers = [
-        Writer("old-dyn", of_dyn(cluster, old)),
+        Writer("old-dyn", of_dyn(cluster, cluster.dyn)),
         Writer("new-dyn", of_dyn(cluster, new)),
-        Writer("old-python", of_python(cluster)),
+        Writer("old-python", of_python(cluster, old_python, cluster.names)),
+        Writer("new-python", of_python(cluster, new_python, cluster.names)),
+        Writer("redis", of_redis(cluster, cluster.names)),
     ]
-    if release not in WITHOUT_ONE_LIFE:
-        cluster.run(f"bucket set {LIVES} one_life=true pr=2 pw=2")
-        for writer, dyn in zip(writers, (old, new), strict=False):
-            writer.buckets.append(MapsWithOneLife(cluster, dyn))
-    if cluster.redis_ports:
-        cluster.run("bucket set redis delete_wins=true pr=2 pw=2")
-        if release not in WITHOUT_ONE_LIFE:
-            cluster.run("bucket set redis one_life=true")
-        writers.append(Writer("redis", of_redis(cluster)))
-    steps = [("n1", new), ("n2", new), ("n2", old), *((node, new) for node in cluster.names[1:])]
-    with load(writers) as step:
-        for node, dyn in steps:
-            cluster.stop(node)
-            step()
-            cluster.start(node, dyn)
-            cluster.settle()
-            step()
-            print(f"{node} runs {release if dyn == old else 'this checkout'}", flush=True)
-        for node in cluster.names if release in EARLY else []:
-            cluster.stop(node)
-            cluster.run(f"node convert --data-dir data-{node}", new)
-            cluster.start(node, new)
-            cluster.settle()
-            step()
-            print(f"{node} is converted", flush=True)
+    for name, dyn in ("old-gateway", cluster.dyn), ("new-gateway", new):
+        cluster.start_gateway(name, dyn)
+        buckets = of_redis(cluster, [name])
+        for package in old_python, new_python:
+            buckets += of_python(cluster, package, [name])
+        writers.append(Writer(name, buckets))
     return writers
 
 
-def all_at_once(cluster: Cluster, new: Path) -> list[Writer]:
-    """Restarts all nodes together. The load goes on while the partitions move."""
-    writers = [Writer(f"dyn{number}", of_dyn(cluster, cluster.dyn)) for number in range(3)]
-    with load(writers) as step:
-        step()
+def restart_all(cluster: Cluster, dyn: Path, version: str, step: Callable[[], None]) -> None:
+    """Restarts the nodes in turn with `dyn`. Clients write while each is down, and afterwards."""
     for node in cluster.names:
         cluster.stop(node)
-    cluster.start("n1", new)
-    cluster.start("n2", cluster.dyn)
-    for dyn, node in (cluster.dyn, "n1"), (new, "n2"):
-        check_refusal(cluster, dyn, node)
-    cluster.stop("n2")
-    for node in cluster.names[1:]:
-        cluster.start(node, new)
+        step()
+        cluster.start(node, dyn)
+        cluster.settle()
+        step()
+        print(f"{node} runs {version}", flush=True)
+
+
+def up_and_back(cluster: Cluster, new: Path) -> None:
+    """Upgrades all nodes, uses the features, goes back to the release, and compares all data."""
+    writers = start_clients(cluster, new)
+    with load(writers) as step:
+        restart_all(cluster, new, "this checkout", step)
+        use_features(cluster, new)
+        kept = read_kept(cluster)
+        print("the features work", flush=True)
+        step()
+        restart_all(cluster, cluster.dyn, RELEASE, step)
+    for name, found in read_kept(cluster).items():
+        expect(name, found, kept[name])
     for writer in writers:
-        writer.buckets = of_dyn(cluster, new)
-    with load(writers):
-        cluster.settle(new)
-    return writers
-
-
-def check_refusal(cluster: Cluster, dyn: Path, node: str) -> None:
-    """Checks that a client names the reason for which it cannot use this node."""
-    seed = cluster.nodes.addresses[node]
-    cluster.run(f"cert client c --role reader --ca ca --out {node}.toml --seed {seed}")
-    try:
-        said = cluster.run(f"get b/k --cluster {node}.toml", dyn)
-    except RuntimeError as error:
-        said = str(error).strip()
-    print(f"as expected, {said}")
-    if "dynkv 0.1.0" not in said or "upgrade" not in said:
-        raise RuntimeError("the refusal does not name the versions")
+        for key in writer.expected:
+            writer.check(key)
+        print(f"{writer.name}: {writer.writes} writes, all {len(writer.expected)} keys right")
 
 
 def main() -> None:
     """Runs one upgrade."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("release", choices=COMMITS, nargs="?", default=list(COMMITS)[-1])
-    parser.add_argument("--old", type=Path, help="`dyn` of that release, instead of building it")
+    parser.add_argument("--old", type=Path, help="`dyn` of the release, instead of building it")
     parser.add_argument("--new", type=Path, help="`dyn` of this checkout, instead of building it")
     parser.add_argument("--hosts", type=int, default=len(NODES), help="default: %(default)s")
     args = parser.parse_args()
     if args.hosts < REPLICAS:
         parser.error(f"--hosts must be at least {REPLICAS}, the number of replicas")
     names = [f"n{number + 1}" for number in range(args.hosts)]
-    old = args.old.resolve() if args.old else build(checkout(args.release))
+    old = args.old.resolve() if args.old else build(released_sources())
     new = args.new.resolve() if args.new else build(ROOT)
-    rolls = args.release != "0.1.0"
     folder = Path(tempfile.mkdtemp(prefix="dynkv-upgrade-"))
     print(f"after a failure, data and logs stay in {folder}", flush=True)
-    with closing(Cluster(args.release, old, folder, "127.0.0.1", names)) as cluster:
+    with closing(Cluster(old, folder, "127.0.0.1", names)) as cluster:
         cluster.create(names)
         cluster.run("bucket set b pr=2 pw=2")
+        cluster.run(f"bucket set {LIVES} one_life=true pr=2 pw=2")
+        cluster.run("bucket set redis delete_wins=true one_life=true pr=2 pw=2")
         cluster.settle()
-        writers = one_by_one(cluster, new) if rolls else all_at_once(cluster, new)
-        with load(writers) as step:
-            use_features(cluster, new)
-            step()
-        for writer in writers:
-            for key in writer.expected:
-                writer.check(key)
-            print(f"{writer.name}: {writer.writes} writes, all {len(writer.expected)} keys right")
+        up_and_back(cluster, new)
     shutil.rmtree(folder)
     print("no write is lost, and no request has failed except those shown as repeated")
 
