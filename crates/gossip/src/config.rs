@@ -4,10 +4,6 @@ use core::time::Duration;
 
 use crate::DetectorConfig;
 
-/// In a round, a node also contacts a seed or a dead node with a probability of at least one in
-/// this many, so that separated groups merge.
-const STRAY_EVERY_MAX: u32 = 10;
-
 /// The settings of a [`Gossip`](crate::Gossip). The defaults suit a local network; between
 /// continents, double the times.
 ///
@@ -50,16 +46,9 @@ pub struct Config {
     pub steps_max: u16,
     /// How [failed calls](crate::Gossip::call_failed) count.
     pub detector: DetectorConfig,
-    #[doc(hidden)]
-    #[deprecated(note = "leave it: small clusters contact seeds more often by themselves")]
-    pub seed_every: u32,
-    #[doc(hidden)]
-    #[deprecated(note = "messages carry no heartbeats")]
-    pub heartbeats_max: usize,
 }
 
 impl Default for Config {
-    #[expect(deprecated)]
     fn default() -> Self {
         Self {
             interval: Duration::from_secs(1),
@@ -70,8 +59,6 @@ impl Default for Config {
             message_bytes_max: 64 * 1024,
             steps_max: 64,
             detector: DetectorConfig::default(),
-            seed_every: STRAY_EVERY_MAX,
-            heartbeats_max: 16,
         }
     }
 }
@@ -95,7 +82,4 @@ pub struct Counters {
     /// Suspicions of this node that it has denied. Many of them mean that it is overloaded, or that
     /// its network loses messages.
     pub denials: u64,
-    #[doc(hidden)]
-    #[deprecated(note = "messages carry no heartbeats")]
-    pub heartbeats_ignored: u64,
 }

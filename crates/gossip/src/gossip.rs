@@ -15,6 +15,10 @@ use crate::{
     reconcile,
 };
 
+/// In a round, a node also contacts a seed or a dead node with a probability of at least one in
+/// this many, so that separated groups merge.
+const STRAY_EVERY_MAX: usize = 10;
+
 /// The gossip of one node. `N` is the type of node ids, `P` the shared payload.
 ///
 /// It does no I/O and reads no clock. Call [`tick`](Self::tick) at the time of
@@ -187,8 +191,7 @@ impl<N: Ord + Hash + Clone, P: Payload> Gossip<N, P> {
         self.next_round = now.saturating_add((self.config.interval / 100).saturating_mul(percent));
         let _ = self.add_live(&eligible, partners) || self.add_stray(&eligible, partners);
         let live = self.peers.len().saturating_sub(self.watch.down().count());
-        #[expect(deprecated)]
-        let every = (self.config.seed_every as usize).clamp(1, 1 + live);
+        let every = STRAY_EVERY_MAX.min(1 + live);
         if self.random.below(every) == 0 {
             self.add_stray(eligible, partners);
         }

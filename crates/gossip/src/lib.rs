@@ -140,7 +140,6 @@ extern crate alloc;
 extern crate std;
 
 mod codec;
-mod compat;
 mod config;
 mod detector;
 mod digest;
@@ -162,8 +161,6 @@ mod versioned;
 mod watch;
 
 pub use codec::Codec;
-#[doc(hidden)]
-pub use compat::*;
 pub use config::{Config, Counters};
 pub use detector::{DetectorConfig, PhiAccrual};
 pub use digest::Digest;

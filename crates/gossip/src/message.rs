@@ -8,7 +8,6 @@ use crate::{Incarnation, NodeState, Stamp};
 /// Any transport will do: messages may get lost, duplicated or delayed. But the transport must tell
 /// the receiver which node has sent the message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Message<N, M> {
     /// A part of an exchange.
     Exchange(Exchange<N, M>),

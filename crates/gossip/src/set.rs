@@ -39,7 +39,6 @@ pub struct GrowSet<T> {
 
 /// An element of a [`GrowSet`] as a value with a single version.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct Unversioned<T>(T);
 
 impl<T> Unversioned<T> {

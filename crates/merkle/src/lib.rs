@@ -112,7 +112,6 @@ extern crate std;
 mod answer;
 mod codec;
 mod comparison;
-mod compat;
 mod content;
 mod entries;
 #[cfg(test)]
@@ -134,8 +133,6 @@ mod wire;
 pub use answer::{AnswerError, PendingAnswer};
 pub use codec::DecodeError;
 pub use comparison::{Comparison, Difference};
-#[doc(hidden)]
-pub use compat::*;
 pub use entries::{Entries, Entry, ReadError};
 pub use message::{Reply, Request};
 pub use rebuild::Rebuild;

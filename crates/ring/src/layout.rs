@@ -1,6 +1,6 @@
 //! Changes of the number of replicas, and the regions of zones.
 //!
-//! Both are kinds of [`Change::Other`], which older versions keep without applying them.
+//! Both are kinds of [`Change::Other`].
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

@@ -5,7 +5,6 @@ extern crate alloc;
 
 mod change;
 mod codec;
-mod compat;
 mod decode_error;
 mod diff;
 mod fallbacks;
@@ -24,8 +23,6 @@ mod ring;
 mod spread;
 
 pub use change::{Change, Entry, InvalidChange};
-#[doc(hidden)]
-pub use compat::*;
 pub use decode_error::DecodeError;
 pub use diff::{IncomparableRings, PartitionChange, RingDiff, Transfer};
 pub use founding::{Founding, FoundingId, InvalidFoundingId};

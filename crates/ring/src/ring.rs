@@ -64,12 +64,6 @@ pub struct Load {
     pub partitions: u32,
     /// The number of partitions whose first home it is.
     pub firsts: u32,
-    #[doc(hidden)]
-    #[deprecated(note = "use `partitions`")]
-    pub replicas: u32,
-    #[doc(hidden)]
-    #[deprecated(note = "use `firsts`")]
-    pub tokens: u32,
 }
 
 impl Ring {
@@ -302,9 +296,7 @@ impl Ring {
             |_| Load::default(),
             |slot| {
                 let Node { partitions, firsts, .. } = &self.nodes[slot];
-                let (partitions, firsts) = (partitions.len() as u32, *firsts as u32);
-                #[expect(deprecated)]
-                Load { partitions, firsts, replicas: partitions, tokens: firsts }
+                Load { partitions: partitions.len() as u32, firsts: *firsts as u32 }
             },
         )
     }

@@ -13,7 +13,6 @@
 //!
 //! Log events have targets below `dynkv_node::storage`, because operators filter by that name.
 
-mod compat;
 pub mod durable;
 mod filler;
 mod fjall;

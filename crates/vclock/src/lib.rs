@@ -184,7 +184,6 @@ extern crate alloc;
 
 mod canonical;
 mod causality;
-mod compat;
 mod context;
 mod dot;
 mod hybrid;

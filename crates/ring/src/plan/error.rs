@@ -55,9 +55,6 @@ pub enum PlanError {
     Incomparable(IncomparableRings),
     /// The history has no room for the changes.
     History(HistoryError),
-    #[doc(hidden)]
-    #[deprecated(note = "does not occur: placement uses as many zones as it can")]
-    TooFewZones { partition: PartitionId, zones: usize, needed: usize, before: usize },
     /// There are regions, and the zone of a member belongs to none.
     NoRegion {
         /// The member.
@@ -95,10 +92,6 @@ impl fmt::Display for PlanError {
             ),
             Self::Incomparable(error) => error.fmt(f),
             Self::History(error) => error.fmt(f),
-            #[expect(deprecated)]
-            Self::TooFewZones { partition, zones, needed, .. } => {
-                write!(f, "partition {partition} would lie in {zones} zones, not in {needed}")
-            }
         }
     }
 }

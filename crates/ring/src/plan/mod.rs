@@ -91,9 +91,6 @@ pub struct PlannedShare {
     pub fair_share: f64,
     /// The status afterwards; `None` if the node has departed.
     pub status: Option<Status>,
-    #[doc(hidden)]
-    #[deprecated(note = "use `fair_share`, which counts all replicas")]
-    pub due: f64,
 }
 
 impl Plan {
@@ -209,7 +206,6 @@ impl Plan {
 
     /// The load of every node before and after, ordered by id.
     #[must_use]
-    #[expect(deprecated)]
     pub fn shares(&self) -> Vec<PlannedShare> {
         let ids = |membership: &Membership| -> Vec<NodeId> {
             membership.members().map(|state| state.member.id).collect()
@@ -227,7 +223,6 @@ impl Plan {
                 before: load(&self.before),
                 after: load(&self.after),
                 fair_share: ring.member(&node).map_or(0.0, |member| fair_share(ring, member)),
-                due: crate::compat::tokens_due(ring, &node),
                 status: self.after.member(&node).map(|state| state.status),
             }
         };

@@ -51,9 +51,6 @@ pub enum Warning {
         /// The first of them.
         first: PartitionId,
     },
-    #[doc(hidden)]
-    #[deprecated(note = "does not occur: placement uses as many zones as it can")]
-    UnevenZones { partitions: u32, possible: usize, least: usize },
 }
 
 impl fmt::Display for Warning {
@@ -69,10 +66,6 @@ impl fmt::Display for Warning {
                 "there are fewer zones ({zones}) than replicas ({replicas}): the loss of one zone \
                  can take several replicas of a partition"
             ),
-            #[expect(deprecated)]
-            Self::UnevenZones { partitions, possible, .. } => {
-                write!(f, "{partitions} partitions lie in fewer than {possible} zones")
-            }
             Self::SharedHost { partitions, first } => write!(
                 f,
                 "{partitions} partitions have two replicas on one host, the first of them {first}"

@@ -31,7 +31,7 @@ const FILES: [&str; 3] = ["0.jnl", "version", "keyspaces"];
 
 /// Whether `directory` has no store, or only the beginning of one that never had a write.
 ///
-/// Before 0.1.4, the engine created its files in place. Their remains meet the same conditions.
+/// The remains of a store that the engine began to create in place meet the same conditions.
 pub(super) fn is_missing(directory: &Path) -> io::Result<bool> {
     let has_no_batch = match main_files(directory)? {
         (false, false) => true,

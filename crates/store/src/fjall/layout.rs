@@ -16,7 +16,7 @@ pub(super) const LARGE: [Space; 2] = [Space::Records, Space::Digests];
 /// Records of this size go to blob files, so that merges move only their keys.
 pub(super) const BLOB_BYTES_MIN: u32 = 512;
 
-/// `has_blobs`: whether the store has this layout. An older release may have begun to create it.
+/// `has_blobs`: whether the store has this layout. A half-created store may have the plain one.
 pub(super) fn of(space: Space, options: &FjallOptions, has_blobs: bool) -> KeyspaceCreateOptions {
     let plain =
         KeyspaceCreateOptions::default().max_memtable_size(options.memtable_bytes_of(space));

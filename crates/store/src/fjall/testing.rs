@@ -12,7 +12,7 @@ impl FjallStorage {
         engine.keyspace(space).rotate_memtable_and_wait().unwrap();
     }
 
-    /// Creates a store as older releases did. An existing store keeps its layout.
+    /// Creates a store without blob files. An existing store keeps its layout.
     pub fn create_without_blobs(directory: &Path) {
         let database = fjall::Database::builder(directory).open().unwrap();
         // A store without any write would be created anew.

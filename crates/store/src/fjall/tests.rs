@@ -109,7 +109,7 @@ async fn only_unsynced_batches_are_written_again() {
 
 #[tokio::test]
 async fn store_begins_again_only_if_it_never_had_a_write() {
-    // A table or a batch shows a write, also in a store of 0.1.1, which has no file `synced`.
+    // A table or a batch shows a write, also in a store without the file `synced`.
     for (has_write, has_table) in [(false, false), (true, false), (true, true)] {
         for lost in ["version", "keyspaces/0/current", "keyspaces"] {
             let dir = tempfile::tempdir().unwrap();

@@ -1,8 +1,7 @@
-//! Compatibility with earlier releases: see the README of this package.
+//! Placement and the bytes of disk and wire stay: see the README of this package.
 
+mod kinds;
 mod messages;
-mod old_names;
-mod old_programs;
 mod pins;
 mod placement;
 mod wire;
