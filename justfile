@@ -18,6 +18,10 @@ test NAME *PACKAGE="--workspace":
 sim SEED *OPTIONS:
     cargo run --release --locked -p dynkv-sim -- --seed {{ SEED }} --trace {{ OPTIONS }}
 
+# Rewrite the pins and the generated pages after a deliberate change
+record:
+    .ci/record
+
 # Everything that must pass before a change lands
 ci:
     .ci/run

@@ -1,10 +1,11 @@
 """Compares the libraries with the listings in this folder. `.ci/api` runs it.
 
 Reads `cargo metadata` from standard input, and rustdoc's JSON from the target directory.
+With DYNKV_RECORD, writes the listings instead.
 """
 
-import argparse
 import json
+import os
 import sys
 from collections import defaultdict
 from pathlib import Path
@@ -12,6 +13,8 @@ from pathlib import Path
 from listing import IMPLEMENTS, Crate
 
 FOLDER = Path(__file__).parent
+# The crates that the README offers for use without the others, and the client.
+GUARDED = ("client", "gossip", "merkle", "quorum", "ring", "state", "vclock")
 
 
 def read(path: Path) -> set[str]:
@@ -31,8 +34,8 @@ def write(path: Path, facts: set[str]) -> None:
     path.write_text("".join(f"{start}{' | '.join(rest)}\n" for start, rest in lines.items()))
 
 
-def offered() -> dict[str, set[str]]:
-    """The facts of each package under crates/."""
+def libraries() -> dict[str, tuple[Crate, set[str]]]:
+    """The library of each package under crates/, and the facts about its features."""
     metadata = json.load(sys.stdin)
     crates: dict[str, Crate] = {}
     packages = {}
@@ -43,34 +46,24 @@ def offered() -> dict[str, set[str]]:
                 crate = crates[target["name"]] = Crate(json.loads(path.read_bytes()), crates)
                 features = {f"feature {name}" for name in package["features"]}
                 packages[package["name"]] = crate, features
-    return {name: crate.facts() | features for name, (crate, features) in packages.items()}
+    return packages
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog=".ci/api")
-    parser.add_argument("--record", action="store_true", help="add new items to the listings")
-    record = parser.parse_args().record
-    now = offered()
-    listed = {path.stem: read(path) for path in sorted(FOLDER.glob("*.txt"))}
-    gone = [
-        f"{name}: {fact}\n"
-        for name, facts in listed.items()
-        for fact in sorted(facts - now.get(name, set()))
-    ]
-    if gone:
+    packages = libraries()
+    lost: list[str] = []
+    for name in GUARDED:
+        crate, features = packages[f"dynkv-{name}"]
+        facts = crate.facts() | features
+        path = FOLDER / f"dynkv-{name}.txt"
+        if "DYNKV_RECORD" in os.environ:
+            write(path, facts)
+        lost += (f"{path.stem}: {fact}\n" for fact in sorted(read(path) - facts))
+    if lost:
         sys.exit(
-            f"{''.join(gone)}These items are gone or have changed. Restore them: add and "
-            "deprecate instead.\nIf no program can break, delete their lines in tests/compat/api/ "
-            "and run `.ci/api --record`."
+            f"{''.join(lost)}These items are gone or have changed. If that is deliberate, run "
+            "`.ci/record`, and give users a step in CHANGELOG.md."
         )
-    for name, facts in now.items():
-        if record:
-            write(FOLDER / f"{name}.txt", facts)
-        elif name not in listed:
-            sys.exit(f"{name} has no listing; run `.ci/api --record`")
-        elif added := facts - listed[name]:
-            print(f"{name}: {len(added)} additions are unguarded until `.ci/api --record`")
-    print(f"{len(now)} libraries offer all that is listed")
 
 
 if __name__ == "__main__":

@@ -4,8 +4,7 @@ A compatible addition only adds facts. Our private modules and names of paramete
 
 A fact names each type and trait with its modules, so that two items of one name never share a fact.
 
-An item keeps its facts when it moves to another of our crates and its old crate re-exports it.
-The old crate still lists all of it, and signatures still name it after the old crate.
+A crate also lists the items that it re-exports from our other crates.
 """
 
 import re
@@ -89,7 +88,6 @@ class Crate:
         self.paths = document["paths"]
         self.root = self.index[str(document["root"])]
         self.name: str = self.root["name"]
-        self.dependencies = {crate["name"] for crate in document["external_crates"].values()}
         self.ours = ours
         # The crate whose listing gets the facts. It differs for a re-exported item.
         self.listed = self
@@ -143,19 +141,16 @@ class Crate:
         return {path: nearest(path, found) for path, found in names.items()}
 
     def name_of(self, path: ItemPath) -> str:
-        """The name of a type or trait in this crate's listing, as it was before the item moved."""
+        """The name of a type or trait in this crate's listing."""
         if path[0] in STANDARD_CRATES:
             return standard_name(path)
         if path[0] not in self.ours:
             return "::".join(path)
         if path in self.public_names:
             return self.public_names[path]
-        known = [self.ours[name] for name in sorted(self.dependencies & self.ours.keys())]
-        # Items move downwards, so the highest crate that exports an item had it first.
-        for crate in sorted(known, key=lambda crate: -len(crate.dependencies)):
-            if path in crate.public_names:
-                return f"{crate.name}::{crate.public_names[path]}"
-        # No program can name this item. An example is the trait that seals another.
+        if name := self.ours[path[0]].public_names.get(path):
+            return f"{path[0]}::{name}"
+        # This item is hidden or has no public name, such as the trait that seals another.
         return f"{path[0]}::_::{path[-1]}"
 
     def unique_name_of(self, path: ItemPath) -> str:
