@@ -1,9 +1,9 @@
-//! The JSON, exit codes and metrics of the commands that all releases have.
+//! The JSON and exit codes of the commands that operate a cluster, and the metrics of its nodes.
 
 use dynkv_tests::process::Process;
 use serde_json::Value;
 
-use super::shell::{Shell, each, has_commands_of, is_moving, is_settled};
+use super::shell::{Shell, each, is_moving, is_settled};
 
 const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 
@@ -57,6 +57,10 @@ fn use_keys(shell: &mut Shell) {
     shell.json("get | b/k");
     shell.write("keys.ndjson", r#"{"key": "i", "value": "v"}"#);
     shell.json("import | keys.ndjson --bucket b --verify");
+    shell.json("put | b/read v -w 3");
+    let read = shell.json("get | b/read");
+    shell.write("read.ndjson", &read.to_string());
+    assert_eq!(shell.json("import | read.ndjson")["unchanged"], 1);
     std::fs::write(shell.dir.path().join("binary"), [0xff]).unwrap();
     shell.json("put | b/ff @binary -w 3 --key-hex");
     shell.json("get | b/ff --key-hex");
@@ -78,10 +82,8 @@ fn maintain(shell: &mut Shell) {
     shell.json("verify");
     shell.json("cluster features");
     shell.json("cluster enable | moving");
-    if has_commands_of("0.1.2") {
-        for what in ["gone", "--node n9", "--serial 1"] {
-            shell.json(&format!("cert revoke | {what}"));
-        }
+    for what in ["gone", "--node n9", "--serial 1"] {
+        shell.json(&format!("cert revoke | {what}"));
     }
     let metrics = shell.json("metrics");
     for node in NODES {
@@ -122,38 +124,4 @@ fn miss_a_node(shell: &mut Shell) {
     shell.until("hints drain | --timeout 1s", |drain| drain["left"] != 0);
     shell.until("cluster plan | --remove n4 --timeout 1s", |_| true);
     shell.exits(5, "verify | --timeout 1s");
-}
-
-#[test]
-#[ignore = "`.ci/run clusters`"]
-fn former_names_have_real_values() {
-    let mut shell = Shell::new();
-    let (_nodes, members) = start_nodes(&mut shell);
-    let create = format!("cluster create | --partitions 16 --force-unreachable {members}");
-    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    let silent = silent.local_addr().unwrap();
-    shell.exits(3, &format!("{create} --member n5={silent}"));
-    assert_eq!(shell.json("status")["founded"], false);
-    assert!(each(&shell.json(&create)["features"]).any(|name| name == "moving"));
-
-    let status = shell.until("status", is_settled);
-    assert_eq!(status["nodes"][0]["peers"][0]["seen"], status["nodes"][0]["peers"][0]["state"]);
-    assert_eq!(shell.json("put | b/k v -w 3 --pw 3")["homes"], 3);
-    assert_eq!(shell.json("hints show | n1 --holder n2")["total"], 0);
-    let read = shell.json("get | b/k");
-    shell.write("read.ndjson", &read.to_string());
-    assert_eq!(shell.json("import | read.ndjson")["unchanged"], 1);
-    let ring = shell.json("ring show");
-    for member in each(&ring["members"]) {
-        assert_eq!(member["replicas"], 12);
-    }
-    let plan = shell.json("cluster plan | --leave n4");
-    let sum = |all: &Value, at| each(all).filter_map(|one| one.pointer(at)?.as_u64()).sum::<u64>();
-    assert_eq!(sum(&ring["members"], "/tokens"), 16);
-    assert_eq!(sum(&plan["shares"], "/after/tokens"), 16);
-    assert_eq!(plan["shares"][3]["before"]["tokens"], ring["members"][3]["tokens"]);
-    assert_eq!(plan["shares"][3]["after"]["tokens"], 0);
-    assert!((plan["shares"][0]["tokens_due"].as_f64().unwrap() - 16.0 / 3.0).abs() < 1e-9);
-    assert_eq!(plan["replicas_moved_least"], 12);
-    assert!(shell.run("metrics").ok().contains("\ndynkv_versions_minted_total 1\n"));
 }

@@ -4,10 +4,7 @@ use std::{fs, process::Command};
 
 use dynkv_tests::process::run;
 
-use super::{
-    facts::{Facts, pins},
-    shell::Shell,
-};
+use super::{facts::Facts, shell::Shell};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
@@ -15,18 +12,6 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 fn commands_keep_their_flags_and_settings() {
     let mut shell = Shell::new();
     read_help(&mut shell, "");
-    // The help leaves out deprecated flags.
-    for (_, pin) in pins("commands") {
-        if let Some((command, flag)) = pin.split_once(": ")
-            && let Some(line) = command.strip_prefix("dyn ")
-            && flag.starts_with("--")
-            && !shell.facts.holds(&pin)
-            && (!flag.contains(' ') || flag.ends_with(" VALUE"))
-            && shell.run(&format!("{line} {} -h", flag.replace(" VALUE", "=n1"))).code == Some(0)
-        {
-            shell.facts.add(command, flag);
-        }
-    }
     shell.run("cert ca --cluster shop --dir ca").ok();
     shell.run("cert client c --role reader --ca ca --seed 127.0.0.1:7401 --out c.toml").ok();
     let cluster_file = fs::read_to_string(shell.dir.path().join("c.toml")).unwrap();

@@ -1,4 +1,4 @@
-//! The JSON of the HTTP interface, and of the commands that came with it.
+//! The JSON of the HTTP interface, and of the commands that `cluster.rs` leaves out.
 
 use std::{
     collections::BTreeSet,
@@ -13,7 +13,7 @@ use dynkv_tests::{
 };
 use serde_json::Value;
 
-use super::shell::{Shell, each, has_commands_of, is_moving, is_settled};
+use super::shell::{Shell, each, is_moving, is_settled};
 use crate::survival::runtime;
 
 const ID: &str = "0123456789abcdef0123456789abcdef";
@@ -122,9 +122,6 @@ impl Dev {
     }
 
     fn use_counters(&mut self) {
-        if !has_commands_of("0.1.3") {
-            return;
-        }
         self.http(200, "POST /v1/counter/s/c", r#"{"add":1,"window":"1h"}"#);
         self.http(200, "POST /v1/counter/s/c", r#"{"reset":true,"add":1,"ttl":"1h"}"#);
         self.http(200, "GET /v1/counter/s/c?touch=1h", "");
@@ -160,9 +157,6 @@ impl Dev {
     }
 
     fn use_data_commands(&mut self) {
-        if !has_commands_of("0.1.2") {
-            return;
-        }
         let shell = &mut self.shell;
         shell.json("map assign | m/k milk 1");
         shell.json("map increment | m/k milk");
@@ -178,9 +172,6 @@ impl Dev {
     }
 
     fn use_counter_commands(&mut self) {
-        if !has_commands_of("0.1.3") {
-            return;
-        }
         for line in [
             "counter add | c/k 2 --ttl 1h",
             "counter get | c/k",

@@ -11,16 +11,12 @@ const TYPES: [&str; 6] = ["boolean", "integer", "number", "string", "array", "ob
 /// Fields whose values programs compare, and which are the same in each run.
 const WORDS: [&str; 5] = [".code", ".outcome", ".event", ".changes[].change", ".shares[].state"];
 
+/// Begins a pin that only some runs show.
+const VARIES: &str = "varies ";
+
 /// What a test has observed, one line for each fact.
 #[derive(Default)]
 pub(super) struct Facts(BTreeSet<String>);
-
-/// The lines of a file of pins, each a release and a fact.
-pub(super) fn pins(file: &str) -> Vec<(String, String)> {
-    let text = fs::read_to_string(format!("{PINS}/{file}.txt")).expect("a file of pins");
-    let lines = text.lines().map(|line| line.split_once(' ').expect("a release and a fact"));
-    lines.map(|(release, fact)| (release.into(), fact.into())).collect()
-}
 
 impl Facts {
     pub(super) fn add(&mut self, topic: &str, fact: &str) {
@@ -96,7 +92,7 @@ impl Facts {
         }
     }
 
-    pub(super) fn holds(&self, pin: &str) -> bool {
+    fn holds(&self, pin: &str) -> bool {
         match pin.strip_suffix('?').and_then(|pin| pin.rsplit_once(' ')) {
             Some((field, kind)) => {
                 self.holds(&format!("{field} {kind}")) || self.0.contains(&format!("{field} any"))
@@ -105,26 +101,41 @@ impl Facts {
         }
     }
 
-    /// Fails if a pin of `file` was not observed. Records new facts first, if that is asked for.
-    pub(super) fn check(&self, file: &str) {
-        let mut pins = pins(file);
-        if let Ok(release) = env::var("DYN_PINS_RECORD") {
-            let known = Facts(pins.iter().map(|pin| pin.1.trim_end_matches('?').into()).collect());
-            let new = self.0.iter().filter(|fact| !known.holds(fact) && !self.is_implied(fact));
-            pins.extend(new.map(|fact| (release.clone(), fact.clone())));
-            pins.sort_by(|a, b| a.1.cmp(&b.1));
-            let lines: Vec<_> =
-                pins.iter().map(|(mark, fact)| format!("{mark} {fact}\n")).collect();
-            fs::write(format!("{PINS}/{file}.txt"), lines.concat()).unwrap();
-        }
-        assert!(!pins.is_empty(), "{file}.txt is empty");
-        let only = env::var("DYN_PINS_RELEASE").ok();
-        pins.retain(|(mark, _)| mark != "gone" && mark != "varies");
-        pins.retain(|(mark, _)| only.as_ref().is_none_or(|only| only == mark));
-        pins.retain(|(_, fact)| !self.holds(fact));
-        let lost: Vec<_> = pins.iter().map(|(mark, fact)| format!("{mark} {fact}\n")).collect();
-        assert!(lost.is_empty(), "programs rely on these lines of {file}.txt:\n{}", lost.concat());
+    fn keeps(&self, line: &str) -> bool {
+        line.starts_with(VARIES) || self.holds(line)
     }
+
+    /// The text of a file of pins, without the lines that do not hold and with the new facts.
+    fn recorded(&self, text: &str) -> String {
+        let mut lines: Vec<&str> = text.lines().filter(|line| self.keeps(line)).collect();
+        let known = Facts(lines.iter().map(|line| fact_of(line).into()).collect());
+        let new = self.0.iter().filter(|fact| !known.holds(fact) && !self.is_implied(fact));
+        lines.extend(new.map(String::as_str));
+        lines.sort_by_key(|line| fact_of(line));
+        lines.join("\n") + "\n"
+    }
+
+    /// Fails if a pin of `file` was not observed. With `DYNKV_RECORD`, rewrites the file instead.
+    pub(super) fn check(&self, file: &str) {
+        let path = format!("{PINS}/{file}.txt");
+        let text = fs::read_to_string(&path).expect("a file of pins");
+        if env::var_os("DYNKV_RECORD").is_some() {
+            return fs::write(path, self.recorded(&text)).expect("a writable checkout");
+        }
+        assert!(!text.is_empty(), "{file}.txt is empty: run `.ci/record`");
+        let lost: Vec<_> = text.lines().filter(|line| !self.keeps(line)).collect();
+        assert!(
+            lost.is_empty(),
+            "programs rely on these lines of {file}.txt:\n{}\nIf the change is deliberate, run \
+             `.ci/record`, and give users a step in CHANGELOG.md.",
+            lost.join("\n")
+        );
+    }
+}
+
+/// A line of a file of pins without its marks.
+fn fact_of(line: &str) -> &str {
+    line.trim_start_matches(VARIES).trim_end_matches('?')
 }
 
 #[test]
@@ -137,4 +148,16 @@ fn pins_notice_lost_fields_and_other_types() {
     for pin in [".al any", ".all object", ".all[].n string?", ".eta number", ".other number?"] {
         assert!(!facts.holds(&format!("t: {pin}")), "{pin}");
     }
+}
+
+#[test]
+fn recording_replaces_lost_pins_and_keeps_marks() {
+    let mut facts = Facts::default();
+    facts.json("t", "", &serde_json::json!({"a": 1, "b": null, "d": true, "f": 1}));
+    let before = "t: .b integer?\nt: .c string\nt: .d string\n\
+                  varies t: .e string\nvaries t: .f integer\n";
+    let after = "t: .a integer\nt: .b integer?\nt: .d boolean\n\
+                 varies t: .e string\nvaries t: .f integer\n";
+    assert_eq!(facts.recorded(before), after);
+    assert_eq!(facts.recorded(after), after);
 }

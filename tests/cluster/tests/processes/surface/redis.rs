@@ -3,7 +3,7 @@
 use dynkv_tests::http::request;
 use serde_json::Value;
 
-use super::shell::{Shell, has_commands_of, is_settled};
+use super::shell::{Shell, is_settled};
 use crate::{redis_client::RedisClient, survival::runtime};
 
 /// Each scene begins with an empty bucket. The pins have the reply to each of its commands, after
@@ -63,9 +63,6 @@ const SCENES: [(&str, &str); 11] = [
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn redis_port_keeps_its_replies() {
-    if !has_commands_of("0.1.5") {
-        return;
-    }
     let mut shell = Shell::new();
     let ports = "--http-port 0 --redis 127.0.0.1:0";
     // Regions add fields. The scenes run without them, so that each read sees the latest write.

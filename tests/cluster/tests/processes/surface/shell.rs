@@ -1,6 +1,6 @@
 //! Runs command lines in a temporary folder, and notes the fields of their JSON.
 
-use std::{env, process::Command, thread, time::Instant};
+use std::{process::Command, thread, time::Instant};
 
 use dynkv_tests::{
     process::{CommandOutput, Process, command, run},
@@ -28,8 +28,7 @@ impl Shell {
     }
 
     fn command(&self, line: &str) -> Command {
-        let program = env::var("DYN_PINS_BINARY").unwrap_or_else(|_| DYN.into());
-        let mut command = command(program, self.dir.path());
+        let mut command = command(DYN, self.dir.path());
         command.current_dir(&self.dir).args(words(line));
         if self.dir.path().join("admin.toml").exists() {
             command.env("DYN_CLUSTER", "admin.toml");
@@ -97,12 +96,6 @@ impl Shell {
         let printed = self.note(line, &process.wait_for(text));
         (process, printed)
     }
-}
-
-/// Whether the binary under test has the commands that `release` has added.
-pub(super) fn has_commands_of(release: &str) -> bool {
-    let numbers = |text: &str| text.split('.').map(|it| it.parse().unwrap()).collect::<Vec<u32>>();
-    env::var("DYN_PINS_RELEASE").ok().is_none_or(|tested| numbers(&tested) >= numbers(release))
 }
 
 /// The elements of an array; none for any other value.
