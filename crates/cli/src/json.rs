@@ -8,7 +8,6 @@ use dynkv_client::{Fetched, Sibling, Stored};
 use serde_json::{Map, Value, json};
 
 use crate::address::Address;
-use crate::compat::{self, Output};
 
 pub(crate) use dynkv_http::json::{
     add_key, add_value, bucket, bucket_with_ttl, fields, merged, of_key,
@@ -16,7 +15,7 @@ pub(crate) use dynkv_http::json::{
 
 /// The output of `get --json`.
 pub(crate) fn fetched(address: &Address, fetched: &Fetched) -> Value {
-    compat::extend(Output::Key, dynkv_http::json::fetched(&address.bucket, &address.key, fetched))
+    dynkv_http::json::fetched(&address.bucket, &address.key, fetched)
 }
 
 /// Adds the members of a sibling that need format 2 or 3 of exports.
@@ -98,8 +97,5 @@ fn exported_sibling(
 
 /// The output of `put --json` and `delete --json`.
 pub(crate) fn stored(address: &Address, stored: &Stored, replaced: Option<usize>) -> Value {
-    compat::extend(
-        Output::Key,
-        dynkv_http::json::stored(&address.bucket, &address.key, stored, replaced),
-    )
+    dynkv_http::json::stored(&address.bucket, &address.key, stored, replaced)
 }

@@ -5,7 +5,6 @@ mod args;
 mod authority;
 mod bench;
 mod commands;
-mod compat;
 mod connection;
 mod cores;
 mod daemon;

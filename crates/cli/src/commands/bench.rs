@@ -14,7 +14,6 @@ use crate::bench::settings::Settings;
 use crate::bench::values::{ValueBytes, ValueBytesError};
 use crate::bench::workload::{Phase, UnknownPhase};
 use crate::bench::{Popularity, chart, report};
-use crate::compat::{self, Output};
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -223,10 +222,7 @@ impl Bench {
             files::output(path, svg.as_bytes(), Access::Public)?;
         }
         if self.json {
-            output::json(&compat::extend(
-                Output::Bench,
-                report::json(settings, cluster, measured),
-            ))?;
+            output::json(&report::json(settings, cluster, measured))?;
         } else {
             output::line(report::table(measured))?;
         }

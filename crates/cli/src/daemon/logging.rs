@@ -17,22 +17,6 @@ use crate::output;
 /// The environment variable that holds the filter.
 const VARIABLE: &str = "DYN_LOG";
 
-/// The folders of `dynkv_node`, each with its modules that 0.1.5 had at the top.
-const MOVED: &[(&str, &[&str])] = &[
-    ("node", &["compat", "conversion", "migration", "salvage"]),
-    ("moves", &["admission", "reconfig", "redundancy"]),
-    ("repair", &["anti_entropy", "heal", "hints", "trees"]),
-    ("gc", &["keepers"]),
-    ("membership", &["gossip"]),
-    ("core", &["placement", "remote", "transfers"]),
-    ("replica", &["record"]),
-    ("cluster", &["torn"]),
-    (
-        "support",
-        &["background", "data_dir", "env", "memory", "metrics", "notify", "storage", "tasks"],
-    ),
-];
-
 /// The filter of the running log.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
@@ -150,23 +134,13 @@ pub(crate) fn parse(source: &str, filter: &str) -> Result<Targets, CliError> {
         let (target, text) = part.rsplit_once('=').unwrap_or(("", part));
         parts.push(match (target.trim(), level(text)) {
             ("", Ok(level)) => level.to_string(),
-            (target, Ok(level)) => format!("{}={level}", present_path(target)),
+            (target, Ok(level)) => format!("{target}={level}"),
             // The library takes any other word for a module, and then logs nothing else.
-            ("", Err(_)) if is_module(part) => present_path(part),
+            ("", Err(_)) if is_module(part) => part.to_owned(),
             _ => return Err(invalid(format!("{text:?} is no level"))),
         });
     }
     parts.join(",").parse().map_err(|error: ParseError| invalid(error.to_string()))
-}
-
-/// The path of a module that may be named as in 0.1.5.
-fn present_path(target: &str) -> String {
-    let path = target.strip_prefix("dynkv_node::").unwrap_or_default();
-    let module = path.split("::").next().unwrap_or_default();
-    match MOVED.iter().find(|(_, modules)| modules.contains(&module)) {
-        Some((folder, _)) => format!("dynkv_node::{folder}::{path}"),
-        None => target.to_owned(),
-    }
 }
 
 /// Whether a word names a module that logs.
@@ -214,8 +188,7 @@ mod tests {
             ("WARNING, dynkv_node = Debug,", "warn,dynkv_node=debug"),
             ("off,quinn=warning", "off,quinn=warn"),
             ("dynkv_node::gc", "dynkv_node::gc=trace"),
-            ("dynkv_node::hints", "dynkv_node::repair::hints=trace"),
-            ("dynkv_node::reconfig::copy=info", "dynkv_node::moves::reconfig::copy=info"),
+            ("dynkv_node::moves::reconfig::copy=info", "dynkv_node::moves::reconfig::copy=info"),
         ] {
             assert_eq!(parse("log", typed).unwrap(), meant.parse().unwrap(), "{typed}");
         }

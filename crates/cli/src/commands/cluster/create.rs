@@ -13,7 +13,6 @@ use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::cores::{HostSpec, partitions_for};
 use crate::error::CliError;
@@ -60,8 +59,6 @@ pub(super) struct Create {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    force_unreachable: compat::ForceUnreachable,
-    #[command(flatten)]
     connection: Connection,
 }
 
@@ -97,7 +94,6 @@ fn mark_hosts(members: &mut [MemberSpec]) {
 
 impl Create {
     pub(super) fn run(mut self) -> Result<Exit, CliError> {
-        self.force_unreachable.warn();
         for host in &self.hosts {
             self.member.extend(host.members()?);
         }
@@ -133,7 +129,7 @@ impl Create {
                     "replicas": self.replicas,
                     "serving": late.is_empty(),
                 });
-                output::json(&compat::extend(Output::Create(&client.view()), created))?;
+                output::json(&created)?;
             }
             if !late.is_empty() {
                 return Err(CliError::Unknown(format!(

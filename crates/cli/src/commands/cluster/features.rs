@@ -6,7 +6,6 @@ use dynkv_client::proto::{Feature, Features};
 use dynkv_client::ring::NodeId;
 use serde_json::{Value, json};
 
-use crate::compat::{self, Output};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -118,10 +117,7 @@ impl FeaturesCommand {
         let lines = Line::all(view.features(), &NodeFeatures::all(&rows));
         if self.json {
             let features: Vec<Value> = lines.iter().map(Line::as_json).collect();
-            output::json(&compat::extend(
-                Output::Features,
-                json!({"cluster": client.cluster(), "features": features}),
-            ))?;
+            output::json(&json!({"cluster": client.cluster(), "features": features}))?;
             return Ok(Exit::Ok);
         }
         output::line(table(&lines))?;

@@ -6,7 +6,6 @@ use serde_json::json;
 
 use super::changes::ChangeOptions;
 use super::report::as_text;
-use crate::compat::{self, Output};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -51,7 +50,7 @@ impl PlanCommand {
             false => plan_hosts(&client, self.changes.into(), self.rate).await?,
         };
         if self.json {
-            let mut value = compat::extend(Output::Plan(&report.plan), &report);
+            let mut value = json!(report);
             if self.partitions {
                 value["partitions"] = json!(report.partitions);
             }

@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{Answer, Kept, ask_all, fallbacks, hint_count, kept};
-use crate::compat::{self, Output};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -43,7 +42,7 @@ pub(crate) struct Drain {
     #[arg(value_name = "TARGET")]
     target: Option<NodeId>,
     /// Deliver only hints that this node or host keeps [default: all nodes]
-    #[arg(long, value_name = "NODE", alias = compat::FALLBACK_FLAG)]
+    #[arg(long, value_name = "NODE")]
     fallback: Option<NodeId>,
     /// Print the result as JSON
     #[arg(long)]
@@ -95,8 +94,7 @@ impl Drain {
         bar.finish_and_clear();
         let took = started.elapsed();
         if self.json {
-            let result = progress.as_json(self.target, end, took);
-            output::json(&compat::extend(Output::HintsDrain, result))?;
+            output::json(&progress.as_json(self.target, end, took))?;
         }
         progress.problem(end, took).map_or(Ok(()), Err)?;
         if !self.json {

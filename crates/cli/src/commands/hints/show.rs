@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 
 use super::{ask_all, fallbacks, hint_count, kept};
 use crate::address::key_cell;
-use crate::compat::{self, Output};
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -34,7 +33,7 @@ pub(crate) struct Show {
     #[arg(value_name = "TARGET")]
     target: NodeId,
     /// Show only hints that this node or host keeps [default: all nodes]
-    #[arg(long, value_name = "NODE", alias = compat::FALLBACK_FLAG)]
+    #[arg(long, value_name = "NODE")]
     fallback: Option<NodeId>,
     /// How many to show
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -87,10 +86,7 @@ impl Show {
         }
         let total = total.max(shown.len() as u64);
         if self.json {
-            output::json(&compat::extend(
-                Output::HintsShow,
-                self.as_json(&shown, total, unanswered_json(&rows)),
-            ))?;
+            output::json(&self.as_json(&shown, total, unanswered_json(&rows)))?;
         } else if !shown.is_empty() {
             output::line(self.as_table(&shown, targets.len() > 1))?;
         }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use clap::Args;
 use dynkv_admin::locate::{Node, Place, report};
 use dynkv_client::ClusterView;
+use serde_json::json;
 
 use super::versions::Versions;
 use crate::address::Address;
-use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -44,7 +44,7 @@ impl Locate {
             let place = report(&client, &address.bucket, &address.key, self.versions).await?;
             let versions = place.nodes.as_deref().map(Versions::new);
             if self.json {
-                output::json(&compat::extend(Output::Key, &place))?;
+                output::json(&json!(place))?;
             } else {
                 let Place { position, partition, .. } = &place;
                 output::line(format_args!(

@@ -17,7 +17,6 @@ use serde_json::json;
 
 use self::locate::Locate;
 use self::overview::Progress;
-use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -99,7 +98,7 @@ impl Show {
         let (report, view) = (report(client)?, client.view());
         if self.json {
             let progress = Progress::of(view.membership(), &live);
-            let mut all = compat::extend(Output::Ring(view.ring()), &report);
+            let mut all = json!(report);
             for (at, Share { node, .. }) in report.members.iter().enumerate() {
                 all["members"][at]["state"] = json!(live.state(node));
                 all["members"][at]["condition"] = json!(live.condition(node));

@@ -14,8 +14,8 @@ use dynkv_admin::status::{StatusReport, dead_bytes, report};
 use dynkv_client::proto::{PeerStatus, StatusReply};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, Error};
+use serde_json::json;
 
-use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -80,12 +80,12 @@ impl Status {
             if self.json {
                 let row = NodeStatus { info: status.node.clone(), answer: Ok(status) };
                 let report = StatusReport::of(client.cluster(), &client.view(), &[row]);
-                return Ok(compat::extend(Output::Status, report).to_string());
+                return Ok(json!(report).to_string());
             }
             return Ok(format!("{}\n{}", summary(client), peers_table(&status)));
         }
         if self.json {
-            return Ok(compat::extend(Output::Status, report(client).await).to_string());
+            return Ok(json!(report(client).await).to_string());
         }
         // Only a matrix shows the peers that are up.
         let has_matrix =

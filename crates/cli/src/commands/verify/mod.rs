@@ -6,7 +6,6 @@ use clap::Args;
 use dynkv_client::ring::NodeId;
 
 use self::watch::Watch;
-use crate::compat::{self, Output};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -72,7 +71,7 @@ impl Verify {
                 watch.stop(&client, limit).await;
             }
             if self.json {
-                output::json(&compat::extend(Output::Verify, watch.as_json()))?;
+                output::json(&watch.as_json())?;
             } else {
                 output::line(watch.as_table())?;
             }

@@ -321,14 +321,12 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_reported_under_all_names() {
+    fn damage_is_reported_as_json() {
         let json = watch(vec![("n1", Some(run(RunState::Done, 3, 2)))]).as_json();
-        let json = crate::compat::extend(crate::compat::Output::Verify, json);
         let run = &json["nodes"][0]["run"];
-        for name in ["unrepaired", "unhealed"] {
-            assert!(run[name][0]["bucket"] == "carts" && run[name][0]["key"] == "2", "{run}");
-        }
-        for (name, count) in [("repaired", 2), ("healed", 2), ("index_errors", 1), ("drifts", 1)] {
+        let unrepaired = &run["unrepaired"][0];
+        assert!(unrepaired["bucket"] == "carts" && unrepaired["key"] == "2", "{run}");
+        for (name, count) in [("repaired", 2), ("index_errors", 1)] {
             assert!(json[name] == count && run[name] == count, "{name} in {json}");
         }
     }
