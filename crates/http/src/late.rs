@@ -1,7 +1,6 @@
 //! The headers with which a caller keeps its late attempts from being carried out.
 //!
-//! The names of the request headers lack `Dynkv-`, because gateways before 0.1.4 refuse unknown
-//! headers with that beginning. `docs/internals/protocols/late-attempts.md` has the rules.
+//! `docs/internals/protocols/late-attempts.md` has the rules.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use dynkv_client::{Context, Fetched, Map, MapContext, Quorum, Sibling, Stored};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use super::{generated, message};
+use super::generated;
 use crate::address::Address;
 use crate::headers::{IDEMPOTENCY_KEY, WriteId, parse_context, parse_id, parse_tag};
 use crate::json::{Expiry, fields_of, millis};
@@ -59,11 +59,11 @@ fn write_id(put_id: &str, retry_of: &str) -> Result<Option<WriteId>, Problem> {
     }
 }
 
-impl TryFrom<message::GetRequest> for (Address, ReadOptions) {
+impl TryFrom<generated::GetRequest> for (Address, ReadOptions) {
     type Error = Problem;
 
-    fn try_from(request: message::GetRequest) -> Result<(Address, ReadOptions), Problem> {
-        let message::GetRequest { bucket, key, r, pr, quorum: name } = request;
+    fn try_from(request: generated::GetRequest) -> Result<(Address, ReadOptions), Problem> {
+        let generated::GetRequest { bucket, key, r, pr, quorum: name } = request;
         let options = ReadOptions {
             r: quorum("r", r)?,
             pr: quorum("pr", pr)?,
@@ -74,25 +74,25 @@ impl TryFrom<message::GetRequest> for (Address, ReadOptions) {
     }
 }
 
-impl TryFrom<message::TouchRequest> for (Address, ReadOptions) {
+impl TryFrom<generated::TouchRequest> for (Address, ReadOptions) {
     type Error = Problem;
 
-    fn try_from(request: message::TouchRequest) -> Result<(Address, ReadOptions), Problem> {
-        let message::TouchRequest { bucket, key, r, pr, w, ttl_ms, quorum: name } = request;
+    fn try_from(request: generated::TouchRequest) -> Result<(Address, ReadOptions), Problem> {
+        let generated::TouchRequest { bucket, key, r, pr, w, ttl_ms, quorum: name } = request;
         let (address, options): Self =
-            message::GetRequest { bucket, key, r, pr, quorum: name }.try_into()?;
+            generated::GetRequest { bucket, key, r, pr, quorum: name }.try_into()?;
         let touch = lifetime::checked(ttl_ms.map_or(Lifetime::OfBucket, Lifetime::ForMs))?;
         let (w, purpose) = (quorum("w", w)?, Purpose::Change);
         Ok((address, ReadOptions { touch: Some(touch), w, purpose, ..options }))
     }
 }
 
-impl TryFrom<message::PutRequest> for Write {
+impl TryFrom<generated::PutRequest> for Write {
     type Error = Problem;
 
-    fn try_from(request: message::PutRequest) -> Result<Write, Problem> {
-        use message::put_request::Lifetime as Given;
-        let message::PutRequest { bucket, key, value, content_type, meta, blind, .. } = request;
+    fn try_from(request: generated::PutRequest) -> Result<Write, Problem> {
+        use generated::put_request::Lifetime as Given;
+        let generated::PutRequest { bucket, key, value, content_type, meta, blind, .. } = request;
         let (w, dw, pw) = (request.w, request.dw, request.pw);
         let lifetime = lifetime::checked(match request.lifetime {
             None | Some(Given::NoExpiry(false)) => Lifetime::OfBucket,
@@ -113,11 +113,11 @@ impl TryFrom<message::PutRequest> for Write {
     }
 }
 
-impl TryFrom<message::DeleteRequest> for Write {
+impl TryFrom<generated::DeleteRequest> for Write {
     type Error = Problem;
 
-    fn try_from(request: message::DeleteRequest) -> Result<Write, Problem> {
-        let message::DeleteRequest { bucket, key, w, dw, pw, .. } = request;
+    fn try_from(request: generated::DeleteRequest) -> Result<Write, Problem> {
+        let generated::DeleteRequest { bucket, key, w, dw, pw, .. } = request;
         Ok(Write {
             address: address(bucket, key)?,
             value: None,
@@ -131,11 +131,12 @@ impl TryFrom<message::DeleteRequest> for Write {
     }
 }
 
-impl TryFrom<message::ChangeMapRequest> for Change {
+impl TryFrom<generated::ChangeMapRequest> for Change {
     type Error = Problem;
 
-    fn try_from(request: message::ChangeMapRequest) -> Result<Change, Problem> {
-        let message::ChangeMapRequest { bucket, key, edits, id, context, w, dw, pw, .. } = request;
+    fn try_from(request: generated::ChangeMapRequest) -> Result<Change, Problem> {
+        let generated::ChangeMapRequest { bucket, key, edits, id, context, w, dw, pw, .. } =
+            request;
         let id = Some(&id[..]).filter(|id| !id.is_empty());
         Ok(Change {
             address: address(bucket, key)?,
@@ -148,10 +149,10 @@ impl TryFrom<message::ChangeMapRequest> for Change {
     }
 }
 
-impl TryFrom<message::ChangeCounterRequest> for Change {
+impl TryFrom<generated::ChangeCounterRequest> for Change {
     type Error = Problem;
 
-    fn try_from(request: message::ChangeCounterRequest) -> Result<Change, Problem> {
+    fn try_from(request: generated::ChangeCounterRequest) -> Result<Change, Problem> {
         Ok(Change {
             address: address(request.bucket, request.key)?,
             edits: counter::edits(request.reset, request.add)?,
@@ -167,8 +168,8 @@ fn map_context(text: &str) -> Result<Option<MapContext>, Problem> {
     (!text.is_empty()).then(|| map::parse_context(text)).transpose()
 }
 
-fn map_lifetime(given: Option<message::MapLifetime>) -> Result<MapLifetime, Problem> {
-    use message::map_lifetime::Kind;
+fn map_lifetime(given: Option<generated::MapLifetime>) -> Result<MapLifetime, Problem> {
+    use generated::map_lifetime::Kind;
     let (lifetime, is_window) = match given.and_then(|given| given.kind) {
         None | Some(Kind::NoExpiry(false)) => (Lifetime::OfBucket, false),
         Some(Kind::NoExpiry(true)) => (Lifetime::Unlimited, false),
@@ -179,8 +180,8 @@ fn map_lifetime(given: Option<message::MapLifetime>) -> Result<MapLifetime, Prob
     Ok(MapLifetime { lifetime: lifetime::checked(lifetime)?, is_window })
 }
 
-fn edit(message::MapEdit { field, op }: message::MapEdit) -> Result<Edit, Problem> {
-    use message::map_edit::Op;
+fn edit(generated::MapEdit { field, op }: generated::MapEdit) -> Result<Edit, Problem> {
+    use generated::map_edit::Op;
     match op {
         Some(Op::Insert(true)) => Ok(Edit::Assign(field, Bytes::new())),
         Some(Op::Assign(value)) => Ok(Edit::Assign(field, value)),
@@ -196,12 +197,12 @@ fn edit(message::MapEdit { field, op }: message::MapEdit) -> Result<Edit, Proble
     }
 }
 
-pub(super) fn map_reply(map: Map, fetched: &Fetched, next_id: ChangeId) -> message::MapReply {
+pub(super) fn map_reply(map: Map, fetched: &Fetched, next_id: ChangeId) -> generated::MapReply {
     let expiry = Expiry::of(fetched);
     let field = |(name, field): (String, Field)| {
-        (name, message::MapField { quantity: field.quantity(), values: field.values })
+        (name, generated::MapField { quantity: field.quantity(), values: field.values })
     };
-    message::MapReply {
+    generated::MapReply {
         context: map.context.to_string(),
         fields: map.fields.into_iter().map(field).collect(),
         next_id: map::uuid(next_id),
@@ -211,9 +212,9 @@ pub(super) fn map_reply(map: Map, fetched: &Fetched, next_id: ChangeId) -> messa
     }
 }
 
-pub(super) fn counter_reply(fetched: &Fetched) -> Result<message::CounterReply, Problem> {
+pub(super) fn counter_reply(fetched: &Fetched) -> Result<generated::CounterReply, Problem> {
     let (map, expiry) = (fetched.map()?, Expiry::of(fetched));
-    Ok(message::CounterReply {
+    Ok(generated::CounterReply {
         value: map.count(),
         home_replicas: Some(fetched.homes.into()),
         context: map.context.to_string(),
@@ -222,9 +223,9 @@ pub(super) fn counter_reply(fetched: &Fetched) -> Result<message::CounterReply, 
     })
 }
 
-impl From<Stored> for message::ChangeCounterReply {
-    fn from(stored: Stored) -> message::ChangeCounterReply {
-        message::ChangeCounterReply {
+impl From<Stored> for generated::ChangeCounterReply {
+    fn from(stored: Stored) -> generated::ChangeCounterReply {
+        generated::ChangeCounterReply {
             value: stored.count(),
             replicas: stored.replicas.into(),
             home_replicas: stored.homes.into(),
@@ -233,10 +234,10 @@ impl From<Stored> for message::ChangeCounterReply {
     }
 }
 
-impl From<Stored> for message::ChangeMapReply {
-    fn from(stored: Stored) -> message::ChangeMapReply {
+impl From<Stored> for generated::ChangeMapReply {
+    fn from(stored: Stored) -> generated::ChangeMapReply {
         let quantities = stored.quantities.into_iter();
-        message::ChangeMapReply {
+        generated::ChangeMapReply {
             id: map::uuid(stored.put_id),
             quantities: quantities.filter_map(|(name, number)| Some((name, number?))).collect(),
             replicas: stored.replicas.into(),
@@ -256,11 +257,11 @@ fn write_options(
     Ok(WriteOptions { w, dw, pw, quorum: named_quorum(name)?, timeout: None, times: None })
 }
 
-impl TryFrom<message::Operation> for Operation {
+impl TryFrom<generated::Operation> for Operation {
     type Error = Problem;
 
-    fn try_from(operation: message::Operation) -> Result<Operation, Problem> {
-        use message::operation::Operation as Op;
+    fn try_from(operation: generated::Operation) -> Result<Operation, Problem> {
+        use generated::operation::Operation as Op;
         match operation.operation {
             Some(Op::Get(get)) => {
                 let (address, options) = get.try_into()?;
@@ -277,10 +278,10 @@ impl TryFrom<message::Operation> for Operation {
     }
 }
 
-impl From<Fetched> for message::GetReply {
-    fn from(fetched: Fetched) -> message::GetReply {
+impl From<Fetched> for generated::GetReply {
+    fn from(fetched: Fetched) -> generated::GetReply {
         let (expiry, fields) = (Expiry::of(&fetched), fields_of(&fetched).into_iter().flatten());
-        message::GetReply {
+        generated::GetReply {
             ttl_ms: expiry.map(|it| it.ttl_ms),
             expires_ms: expiry.map(|it| it.expires_ms),
             quantities: fields.filter_map(|(name, it)| Some((name, it.quantity()?))).collect(),
@@ -289,32 +290,15 @@ impl From<Fetched> for message::GetReply {
             concurrent_delete: fetched.concurrent_delete,
             replicas: fetched.replicas.into(),
             home_replicas: fetched.homes.into(),
-            siblings: fetched.siblings.into_iter().map(message::Sibling::from).collect(),
+            siblings: fetched.siblings.into_iter().map(generated::Sibling::from).collect(),
         }
-    }
-}
-
-impl From<Fetched> for generated::GetReply {
-    fn from(fetched: Fetched) -> generated::GetReply {
-        first_version(&message::GetReply::from(fetched))
     }
 }
 
 impl From<Sibling> for generated::Sibling {
     fn from(sibling: Sibling) -> generated::Sibling {
-        first_version(&message::Sibling::from(sibling))
-    }
-}
-
-/// A message as version 0.1.1 reads it: without the later fields.
-fn first_version<M: prost::Message + Default>(message: &impl prost::Message) -> M {
-    M::decode(&*message.encode_to_vec()).expect("fields keep their numbers and types")
-}
-
-impl From<Sibling> for message::Sibling {
-    fn from(sibling: Sibling) -> message::Sibling {
         let increment = sibling.element.as_ref().filter(|element| element.value.is_none());
-        message::Sibling {
+        generated::Sibling {
             amount: increment.map(|element| element.amount),
             field: sibling.element.map(|element| element.field),
             ttl_ms: sibling.ttl.map(millis),
@@ -329,9 +313,9 @@ impl From<Sibling> for message::Sibling {
     }
 }
 
-impl From<Written> for message::WriteReply {
-    fn from(Written { stored, replaced, tag }: Written) -> message::WriteReply {
-        message::WriteReply {
+impl From<Written> for generated::WriteReply {
+    fn from(Written { stored, replaced, tag }: Written) -> generated::WriteReply {
+        generated::WriteReply {
             context: stored.context.to_string(),
             put_id: stored.put_id.to_string(),
             tag: tag.to_string(),
@@ -345,20 +329,20 @@ impl From<Written> for message::WriteReply {
     }
 }
 
-impl From<Problem> for message::Error {
-    fn from(problem: Problem) -> message::Error {
+impl From<Problem> for generated::Error {
+    fn from(problem: Problem) -> generated::Error {
         let header = |name: HeaderName| {
             let header = problem.headers.iter().find(|(other, _)| *other == name);
             let text = header.and_then(|(_, value)| value.to_str().ok());
             text.unwrap_or_default().to_owned()
         };
         let outcome = match problem.outcome {
-            Outcome::NotDone => message::Outcome::NotDone,
-            Outcome::Unknown => message::Outcome::Unknown,
+            Outcome::NotDone => generated::Outcome::NotDone,
+            Outcome::Unknown => generated::Outcome::Unknown,
         };
         // A long context is missing from the headers.
         let context = problem.more.as_ref().and_then(|more| more["context"].as_str());
-        message::Error {
+        generated::Error {
             code: problem.code.to_owned(),
             outcome: outcome.into(),
             put_id: header(IDEMPOTENCY_KEY),

@@ -23,28 +23,20 @@ use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tonic_health::pb::health_server::HealthServer;
 
+use self::generated::store_server::StoreServer;
 use self::health::Health;
-use self::message::store_server::StoreServer;
 use self::store::Store;
 use crate::gateway::Inner;
 use crate::limits::{BODY_TIME, Budget};
 use crate::metrics::Operation;
 use crate::problem::Problem;
 
-/// The messages of the gRPC interface as of version 0.1.1, which the gateway still understands.
+/// The code that `ops/grpc` generates from `proto/store.proto`.
 ///
-/// They get no new fields, because programs build them with literals. For expiry, conditions and
-/// maps, generate code from `proto/store.proto`.
+/// Messages get new fields, so end their literals with `..Default::default()`.
 #[allow(clippy::all, missing_docs, unreachable_pub)]
 #[rustfmt::skip]
-#[path = "generated/first.rs"]
 pub mod generated;
-
-/// The code that `ops/grpc` generates from `proto/store.proto`.
-#[allow(clippy::all, dead_code, unreachable_pub)]
-#[rustfmt::skip]
-#[path = "generated/mod.rs"]
-mod message;
 
 /// The encoded description of the interface, for reflection.
 const DESCRIPTOR: &[u8] = include_bytes!("generated/descriptor.bin");

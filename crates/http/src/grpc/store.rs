@@ -14,15 +14,15 @@ use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 
 use super::convert;
-use super::message::batch_reply::Result as Reply;
-use super::message::store_server;
-use super::message::{
+use super::generated::batch_reply::Result as Reply;
+use super::generated::store_server;
+use super::generated::{
     BatchReply, BatchRequest, ChangeMapReply, ChangeMapRequest, DeleteRequest, GetReply,
     GetRequest, ListEnd, ListReply, ListRequest, MapReply, PutRequest, WatchBucketRequest,
     WatchEvent, WriteReply,
 };
-use super::message::{ChangeCounterReply, ChangeCounterRequest, CounterReply, TouchRequest};
-use super::message::{EmptyBucketEnd, EmptyBucketReply, EmptyBucketRequest};
+use super::generated::{ChangeCounterReply, ChangeCounterRequest, CounterReply, TouchRequest};
+use super::generated::{EmptyBucketEnd, EmptyBucketReply, EmptyBucketRequest};
 use super::watch::watch_bucket;
 use super::{deadline, timeout, until};
 use crate::access::Caller;

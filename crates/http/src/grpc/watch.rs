@@ -6,8 +6,8 @@ use futures_util::{Stream, TryStreamExt};
 use tonic::Status;
 
 use super::convert;
-use super::message::watch_event::Kind;
-use super::message::{self, WatchBucketRequest};
+use super::generated::watch_event::Kind;
+use super::generated::{self, WatchBucketRequest};
 use crate::access::Caller;
 use crate::gateway::Inner;
 use crate::watchers::from_cursor;
@@ -16,7 +16,7 @@ pub(super) async fn watch_bucket(
     gateway: &Inner,
     caller: Caller,
     request: WatchBucketRequest,
-) -> Result<impl Stream<Item = Result<message::WatchEvent, Status>> + Send + use<>, Status> {
+) -> Result<impl Stream<Item = Result<generated::WatchEvent, Status>> + Send + use<>, Status> {
     let WatchBucketRequest { bucket, prefix, cursor, skip_existing } = request;
     let bucket = convert::bucket(bucket)?;
     caller.check(Right::Read(&bucket))?;
@@ -27,9 +27,9 @@ pub(super) async fn watch_bucket(
     Ok(gateway.watchers.events(watch, &gateway.budget).await?.map_ok(message).map_err(Status::from))
 }
 
-fn message((event, cursor): (WatchEvent, Option<Cursor>)) -> message::WatchEvent {
+fn message((event, cursor): (WatchEvent, Option<Cursor>)) -> generated::WatchEvent {
     let cursor = cursor.map(|cursor| cursor.to_string()).unwrap_or_default();
-    let mut message = message::WatchEvent { cursor, ..Default::default() };
+    let mut message = generated::WatchEvent { cursor, ..Default::default() };
     let kind = match event {
         WatchEvent::Change { key, fetched } => {
             (message.key, message.state) = (key, Some(fetched.into()));

@@ -237,7 +237,6 @@ pub(crate) async fn get(
 ) -> Result<Response<Body>, Problem> {
     let mut options =
         ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?, &request.headers)?;
-    // No parameter and no `Dynkv-` header, because gateways before 0.1.5 would refuse those.
     if request.headers.get("read-before").is_some_and(|value| value == "addition") {
         options.purpose = Purpose::Put;
     }

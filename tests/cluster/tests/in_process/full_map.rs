@@ -2,7 +2,9 @@
 
 use std::net::SocketAddr;
 
-use dynkv_http::grpc::generated::{DeleteRequest, GetRequest, WriteReply};
+use dynkv_http::grpc::generated::{
+    ChangeMapRequest, DeleteRequest, GetRequest, MapEdit, MapReply, WriteReply, map_edit,
+};
 use dynkv_proto::{Actor, Element, State, TALLIES_MAX, TALLY_START};
 use dynkv_tests::{
     cluster::{Cluster, id},
@@ -20,33 +22,6 @@ use crate::{
 const FIELDS: usize = 900;
 const MAP: &str = "map/b/k?timeout=60s";
 const PATIENT: &[(&str, &str)] = &[("grpc-timeout", "60S")];
-
-/// The parts of the gRPC messages for maps that the test needs. They have no public Rust types.
-#[derive(prost::Message)]
-struct MapReply {
-    #[prost(string, tag = "2")]
-    context: String,
-}
-
-#[derive(prost::Message)]
-struct ChangeMapRequest {
-    #[prost(string, tag = "1")]
-    bucket: String,
-    #[prost(string, tag = "2")]
-    key: String,
-    #[prost(message, repeated, tag = "3")]
-    edits: Vec<Removal>,
-    #[prost(string, tag = "5")]
-    context: String,
-}
-
-#[derive(prost::Message)]
-struct Removal {
-    #[prost(string, tag = "1")]
-    field: String,
-    #[prost(bool, tag = "5")]
-    remove: bool,
-}
 
 fn field(number: usize) -> String {
     format!("{number:0200}")
@@ -114,8 +89,9 @@ async fn changes_replace_what_they_have_read() {
     let removal = ChangeMapRequest {
         bucket: "b".into(),
         key: "k".into(),
-        edits: vec![Removal { field: field(1), remove: true }],
+        edits: vec![MapEdit { field: field(1), op: Some(map_edit::Op::Remove(true)) }],
         context: got.messages[0].context.clone(),
+        ..Default::default()
     };
     let removed = grpc(at).await.call::<()>("/dynkv.v1.Store/ChangeMap", PATIENT, &removal).await;
     assert_eq!(removed.code, 0, "{removed:?}");

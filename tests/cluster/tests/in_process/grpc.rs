@@ -32,17 +32,6 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 const GET: &str = "/dynkv.v1.Store/Get";
 const PUT: &str = "/dynkv.v1.Store/Put";
 
-/// A `ListRequest` with the fields that the public Rust type lacks.
-#[derive(prost::Message)]
-struct RangeRequest {
-    #[prost(string, tag = "1")]
-    bucket: String,
-    #[prost(bytes = "bytes", tag = "6")]
-    from: Bytes,
-    #[prost(bytes = "bytes", tag = "7")]
-    before: Bytes,
-}
-
 async fn start() -> (Cluster, Client, SocketAddr) {
     let cluster = Cluster::start(3).await;
     let client = cluster.client(Role::Admin).await;
@@ -174,7 +163,12 @@ async fn lists_and_batches_are_streams() {
 
     let mut keys: Vec<_> = all.messages.into_iter().flat_map(|message| message.keys).collect();
     keys.sort();
-    let range = RangeRequest { bucket: "b".into(), from: keys[3].clone(), before: keys[9].clone() };
+    let range = ListRequest {
+        bucket: "b".into(),
+        from: keys[3].clone(),
+        before: keys[9].clone(),
+        ..Default::default()
+    };
     let ordered = grpc.call::<ListReply>("/dynkv.v1.Store/List", &[], &range).await;
     assert_eq!(ordered.messages[0].keys, keys[3..9]);
 }

@@ -13,7 +13,7 @@ pub struct GetRequest {
     #[prost(uint32, optional, tag = "4")]
     pub pr: ::core::option::Option<u32>,
     /// `none`, `majority`, `local` or `remote`: the home replicas that are needed in addition.
-    /// Default: the bucket's `quorum`. Gateways before 0.1.4 ignore it.
+    /// Default: the bucket's `quorum`.
     #[prost(string, tag = "20")]
     pub quorum: ::prost::alloc::string::String,
 }
@@ -489,7 +489,7 @@ pub struct ListRequest {
     /// The largest number of keys. 0: no limit.
     #[prost(uint64, tag = "4")]
     pub limit: u64,
-    /// Sorts the keys by their bytes. Needs the feature `resilience`.
+    /// Sorts the keys by their bytes.
     #[prost(bool, tag = "5")]
     pub ordered: bool,
     /// Only this key and greater ones. Implies `ordered`.
@@ -529,7 +529,7 @@ pub struct ListEnd {
     /// Why the list is not complete.
     #[prost(message, optional, tag = "4")]
     pub error: ::core::option::Option<Error>,
-    /// Whether the list is in byte order. A gateway before 0.1.3 ignores the order and the range.
+    /// Whether the list is in byte order.
     #[prost(bool, tag = "5")]
     pub ordered: bool,
 }
