@@ -4,7 +4,7 @@ use bytesize::ByteSize;
 use dynkv_client::proto::{
     BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
     BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketError, BucketOneLife, BucketQuorum,
-    BucketQuota, BucketTtl, Conflict, Feature, FeatureDisabled, Quorum,
+    BucketQuota, BucketTtl, Conflict, Quorum,
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
@@ -93,26 +93,12 @@ impl BucketSettings {
         if after.map_err(|error| error.to_string())?.conflict == Conflict::Lww && wins {
             return Err(BucketError::DeleteWinsInLww { bucket: bucket.clone() }.to_string());
         }
-        let needs = [
-            ("ttl", self.ttl_ms.flatten().is_some(), Feature::Data),
-            ("delete_wins", wins, Feature::DeleteWins),
-            ("one_life", self.one_life == Some(true), Feature::OneLife),
-            ("quota", self.quota_bytes.flatten().is_some(), Feature::Resilience),
-            ("quorum", self.quorum.is_some_and(|it| it != Quorum::None), Feature::Regions),
-        ];
-        let mut needed = needs.into_iter().filter(|(_, is_set, _)| *is_set);
-        match needed.find(|(.., feature)| !view.features().is_enabled(*feature)) {
-            Some((property, _, feature)) => {
-                Err(format!("{property}: {}", FeatureDisabled { feature }))
-            }
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Proposes the settings. A `ttl`, `delete_wins`, `one_life`, quota or quorum that the client's
-    /// view has already is left out, so that they can be set again in a cluster without the
-    /// features. The first choice of a default is recorded where possible, so that no import
-    /// overrides it.
+    /// view has already is left out. But if the settings have no other properties, the first
+    /// choice of a default is recorded, so that no import overrides it.
     ///
     /// # Errors
     /// [`Error`]. Its outcome is unknown if some of the properties are set.
@@ -125,25 +111,21 @@ impl BucketSettings {
             || self.quorum.is_some();
         let has_others = !has_own_entries || self.change != BucketChange::new(bucket);
         let all = view.buckets();
-        let is_first = |kind, feature| {
-            !has_others && !all.is_chosen(bucket, kind) && view.features().is_enabled(feature)
-        };
-        let ttl_ms = self
-            .ttl_ms
-            .filter(|it| *it != all.ttl_ms(bucket) || is_first(BUCKET_TTL_KIND, Feature::Data));
-        let wins = self.delete_wins.filter(|it| {
-            *it != all.delete_wins(bucket) || is_first(BUCKET_DELETE_WINS_KIND, Feature::DeleteWins)
-        });
-        let one_life = self.one_life.filter(|it| {
-            *it != all.one_life(bucket) || is_first(BUCKET_ONE_LIFE_KIND, Feature::OneLife)
-        });
+        let is_first = |kind| !has_others && !all.is_chosen(bucket, kind);
+        let ttl_ms =
+            self.ttl_ms.filter(|it| *it != all.ttl_ms(bucket) || is_first(BUCKET_TTL_KIND));
+        let wins = self
+            .delete_wins
+            .filter(|it| *it != all.delete_wins(bucket) || is_first(BUCKET_DELETE_WINS_KIND));
+        let one_life = self
+            .one_life
+            .filter(|it| *it != all.one_life(bucket) || is_first(BUCKET_ONE_LIFE_KIND));
         // An import sets a quota last, so the other properties do not show that it was chosen.
         let quota = self
             .quota_bytes
             .filter(|it| *it != all.quota_bytes(bucket) || is_quota_open(&view, bucket));
-        let quorum = self.quorum.filter(|it| {
-            *it != all.quorum(bucket) || is_first(BUCKET_QUORUM_KIND, Feature::Regions)
-        });
+        let quorum =
+            self.quorum.filter(|it| *it != all.quorum(bucket) || is_first(BUCKET_QUORUM_KIND));
         let quorum_entry = |quorum| BucketQuorum::new(bucket, quorum).to_change();
         // A bucket stays strict while a named quorum takes the place of pr and pw, or the reverse.
         let changes = [
@@ -170,11 +152,10 @@ impl BucketSettings {
     }
 }
 
-/// Whether the cluster has quotas, and no operator or import has chosen that of this bucket yet.
+/// Whether no operator or import has chosen the quota of this bucket yet.
 pub fn is_quota_open(view: &ClusterView, bucket: &str) -> bool {
-    let is_chosen = view.history().entries().any(|entry| {
+    !view.history().entries().any(|entry| {
         matches!(entry.change(), Change::Other { kind: BUCKET_QUOTA_KIND, payload }
             if BucketQuota::from_payload(payload).is_ok_and(|quota| quota.bucket == bucket))
-    });
-    !is_chosen && view.features().is_enabled(Feature::Resilience)
+    })
 }

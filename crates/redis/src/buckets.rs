@@ -5,7 +5,7 @@ use std::time::Duration;
 use dynkv_admin::bucket::BucketSettings;
 use dynkv_admin::nodes::late_after_change;
 use dynkv_client::Client;
-use dynkv_client::proto::{Conflict, Feature};
+use dynkv_client::proto::Conflict;
 use dynkv_http::port::Guest;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -44,7 +44,7 @@ impl Buckets {
         let (client, _turn) = (guest.client(), self.preparing.lock().await);
         let (view, mut settings) = (client.refresh().await?, BucketSettings::new(bucket));
         settings.delete_wins = Some(true);
-        settings.one_life = view.features().is_enabled(Feature::OneLife).then_some(true);
+        settings.one_life = Some(true);
         if !guest.is_local() || view.buckets().delete_wins(bucket) || settings.check(&view).is_err()
         {
             return Ok(());

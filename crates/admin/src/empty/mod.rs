@@ -11,9 +11,7 @@ mod tickets;
 
 use std::time::Duration;
 
-use dynkv_client::proto::{
-    AttemptTimes, Basis, Digest, FailureCode, Feature, FeatureDisabled, check_bucket_name,
-};
+use dynkv_client::proto::{AttemptTimes, Basis, Digest, FailureCode, check_bucket_name};
 use dynkv_client::{Client, ClusterView, Error};
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -99,11 +97,6 @@ impl Emptying {
         }
         let view = client.refresh().await.map_err(self.refused())?;
         check_founded(client)?;
-        if !view.features().is_enabled(Feature::Data) {
-            return Err(AdminError::Invalid(
-                FeatureDisabled { feature: Feature::Data }.to_string(),
-            ));
-        }
         let (members, limit) = (member_ids(&view), answer_time(client));
         // Only an admin may hasten the delivery of hints, so this fails before the first delete.
         let errors: Vec<Error> = match self.drops {

@@ -89,9 +89,9 @@ pub(super) fn make(client: &Client, changes: &Changes) -> Result<Plan, AdminErro
     let view = client.view();
     let entries = changes.resolve(view.membership())?;
     let plan = Plan::new(view.history(), entries).map_err(|error| refusal(&error, changes))?;
-    let refused = |why: String| AdminError::Refused(format!("this plan is not possible: {why}"));
-    view.features().check(&plan).map_err(|off| refused(off.to_string()))?;
-    view.buckets().check_plan(&plan).map_err(|lost| refused(lost.to_string()))?;
+    view.buckets()
+        .check_plan(&plan)
+        .map_err(|lost| AdminError::Refused(format!("this plan is not possible: {lost}")))?;
     Ok(plan)
 }
 

@@ -257,7 +257,7 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
         WarningKind::Tallies => (
             "tallies",
             format!(
-                "each restart of a node adds a tally to the fields that it counts afterwards. With the feature sums (see `dyn cluster features`), further increments join them while all members are up. Otherwise remove fields that you no longer need, or count on in another key: see `dyn map get {key} --json`"
+                "each restart of a node adds a tally to the fields that it counts afterwards. Further increments join them while all members are up. Otherwise remove fields that you no longer need, or count on in another key: see `dyn map get {key} --json`"
             ),
         ),
         WarningKind::Refill => (

@@ -139,7 +139,7 @@ impl Import {
                 total_bytes,
                 "{bar:30} {bytes}/{total_bytes} {msg}, {binary_bytes_per_sec}, {eta} left",
             );
-            let room = Room::new(header.map(|it| it.ttls_ms.clone()).unwrap_or_default());
+            let room = Room::default();
             let exported_by = header.and_then(|header| header.origin.as_ref());
             let is_origin =
                 exported_by.is_some_and(|it| Some(it) == origin(&client.view()).as_ref());

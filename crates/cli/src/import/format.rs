@@ -1,8 +1,6 @@
 //! The versions of the export format. An export has the lowest one that can hold its data, so that
 //! older releases read all that they understand, and refuse the rest.
 
-use dynkv_client::proto::{Feature, Features};
-
 /// Values and their siblings.
 pub(crate) const OF_VALUES: u32 = 1;
 
@@ -11,6 +9,9 @@ pub(crate) const OF_DATA: u32 = 2;
 
 /// Also maps that expire, and buckets with `delete_wins` or a quota.
 pub(crate) const OF_COUNTERS: u32 = 3;
+
+/// The highest format that a key can need. Later ones depend on the properties of buckets.
+pub(crate) const OF_ANY_KEY: u32 = OF_COUNTERS;
 
 /// Also buckets with a named quorum.
 pub(crate) const OF_QUORUMS: u32 = 4;
@@ -26,13 +27,4 @@ pub(crate) fn of_key(versions: impl Iterator<Item = (bool, bool)>, concurrent_de
         _ => OF_DATA,
     });
     formats.fold(if concurrent_delete { OF_DATA } else { OF_VALUES }, u32::max)
-}
-
-/// The highest format that a key can need in a cluster with these features.
-pub(crate) fn of_any_key(features: &Features) -> u32 {
-    match (features.is_enabled(Feature::Counters), features.is_enabled(Feature::Data)) {
-        (true, _) => OF_COUNTERS,
-        (false, true) => OF_DATA,
-        (false, false) => OF_VALUES,
-    }
 }

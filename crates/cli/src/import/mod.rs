@@ -168,12 +168,6 @@ impl Entry {
         self.versions.iter().all(|version| version.lifetime == first).then_some(first)
     }
 
-    /// Whether a part of its map names an expiry or a ttl.
-    pub(crate) fn has_expiring_elements(&self) -> bool {
-        let mut elements = self.versions.iter().filter(|version| version.element.is_some());
-        elements.any(|it| !matches!(it.lifetime, Lifetime::OfBucket | Lifetime::Unlimited))
-    }
-
     pub(crate) fn is_map(&self) -> bool {
         self.elements().next().is_some()
     }

@@ -6,15 +6,14 @@ use dynkv_admin::bucket::is_quota_open;
 use dynkv_admin::text::quota;
 use dynkv_client::proto::{
     BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_TTL_KIND,
-    BucketChange, BucketDeleteWins, BucketOneLife, BucketQuorum, BucketQuota, Conflict,
-    FailureCode, Feature, are_regions_ready, check_bucket_name,
+    BucketChange, BucketDeleteWins, BucketOneLife, BucketQuorum, BucketQuota, BucketTtl, Conflict,
+    FailureCode, are_regions_ready, check_bucket_name,
 };
 use dynkv_client::{Client, ClusterView, Error};
 use dynkv_http::json::plain_text;
 use serde_json::{Map, Value};
 
 use super::ndjson::Header;
-use super::room::set_ttl;
 use crate::error::CliError;
 use crate::nodes::wait_until_known;
 use crate::{json, output, text};
@@ -51,14 +50,16 @@ pub(crate) async fn set(
             changes.push(change);
         }
     }
+    let mut has_changed = !changes.is_empty();
     // First, because a repeated import leaves a bucket with properties as it is.
     for (bucket, ttl_ms) in &header.ttls_ms {
         if is_open(bucket, BUCKET_TTL_KIND) && view.buckets().ttl_ms(bucket).is_none() {
             let what = format!("import: the ttl of bucket {bucket} must be set first");
-            check(what, set_ttl(client, bucket, Some(*ttl_ms)).await)?;
+            let change = BucketTtl { bucket: bucket.clone(), ttl_ms: Some(*ttl_ms) }.to_change();
+            check(what, client.propose(change, vec![]).await.map(drop))?;
+            has_changed = true;
         }
     }
-    let mut has_changed = !changes.is_empty();
     for bucket in &header.delete_wins {
         // A dropped bucket may have kept `lww`, which excludes the property.
         let can_have = view.buckets().get(bucket).conflict != Conflict::Lww;
@@ -77,8 +78,7 @@ pub(crate) async fn set(
     }
     for (bucket, quorum) in &header.quorums {
         // Otherwise the keys are imported all the same, with a warning.
-        let can_have = view.features().is_enabled(Feature::Regions)
-            && (!quorum.is_regional() || are_regions_ready(view.membership()));
+        let can_have = !quorum.is_regional() || are_regions_ready(view.membership());
         if is_open(bucket, BUCKET_QUORUM_KIND)
             && view.buckets().quorum(bucket) == view.buckets().quorum("")
             && can_have

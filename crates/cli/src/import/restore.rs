@@ -7,8 +7,7 @@
 use std::time::Duration;
 
 use dynkv_client::proto::{
-    self, ELEMENTS_MAX, FailureCode, Feature, Field, HEADER_BYTES_MAX, Lifetime, VALUE_BYTES_MAX,
-    value_hash,
+    self, ELEMENTS_MAX, FailureCode, Field, HEADER_BYTES_MAX, Lifetime, VALUE_BYTES_MAX, value_hash,
 };
 use dynkv_client::{Client, ClusterView, Context, Error};
 
@@ -18,7 +17,7 @@ use super::{Entry, Version};
 const VERSION_BYTES: usize = 128;
 
 /// Writes an exported entry in place of `replaced`, if it is beyond the limits of ordinary writes.
-/// Returns `false` if it is not, or if the cluster cannot restore keys.
+/// Returns `false` if it is not, or if it was edited so that it lacks times or has a ttl.
 pub(crate) async fn restore(
     client: &Client,
     entry: &Entry,
@@ -26,8 +25,7 @@ pub(crate) async fn restore(
     timeout: Duration,
 ) -> Result<bool, Error> {
     let view = client.view();
-    let is_possible =
-        entry.is_exported() && !entry.has_ttl() && view.features().is_enabled(Feature::Data);
+    let is_possible = entry.is_exported() && !entry.has_ttl();
     let Some(excess) = excess(entry, &view).filter(|_| is_possible) else {
         return Ok(false);
     };
@@ -42,7 +40,6 @@ pub(crate) async fn restore(
     let change = if entry.has_default_lifetime() { change.as_default() } else { change };
     match change.pw(pw).timeout(timeout).await {
         Ok(_) => Ok(true),
-        Err(Error::NotDone { code: FailureCode::UnknownKind, .. }) => Ok(false),
         Err(Error::NotDone { code: code @ FailureCode::Forbidden, node, message }) => {
             let message = format!("{excess}, so only an admin can import it ({message})");
             Err(Error::NotDone { code, node, message })
@@ -53,9 +50,8 @@ pub(crate) async fn restore(
 
 /// Why ordinary writes would refuse the entry.
 fn excess(entry: &Entry, view: &ClusterView) -> Option<&'static str> {
-    let (buckets, counts) = (view.buckets(), view.features().is_enabled(Feature::Counters));
     let (bucket, versions) = (&entry.address.bucket, &entry.versions);
-    let properties = buckets.get(bucket);
+    let properties = view.buckets().get(bucket);
     let (key_max, value_max) =
         (properties.key_bytes_max as usize, properties.value_bytes_max as usize);
     let value_bytes = entry.value_bytes() as usize;
@@ -66,11 +62,7 @@ fn excess(entry: &Entry, view: &ClusterView) -> Option<&'static str> {
         true => &[
             (entry.is_mixed(), "the key has both a map and values"),
             (entry.lifetime().is_none(), "the parts of the map expire at different times"),
-            (
-                !counts && buckets.ttl_ms(bucket).is_some(),
-                "the key is a map in a bucket with a ttl",
-            ),
-            (counts && overflows(entry), "a quantity of the map exceeds 64 bits"),
+            (overflows(entry), "a quantity of the map exceeds 64 bits"),
             (versions.len() > ELEMENTS_MAX, "the map has too many values and increments"),
             (value_bytes > value_max, "the map exceeds value_bytes_max"),
             (bytes > HEADER_BYTES_MAX / 8 * 7, "the map is too large for one change"),

@@ -1,12 +1,12 @@
 //! Raises the limits of buckets while an export is imported, for all clients.
 //!
-//! This is the way for a cluster that cannot [restore](super::restore) a key: its nodes are older
-//! than 0.1.3, or it lacks the feature `data`.
+//! This serves exports that were edited by hand. An entry without times, or with a `ttl`, cannot
+//! be [restored](super::restore), so ordinary writes must store it.
 
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use dynkv_client::proto::{BucketChange, BucketProperties, BucketTtl, Feature, VALUE_BYTES_MAX};
+use dynkv_client::proto::{BucketChange, BucketProperties, VALUE_BYTES_MAX};
 use dynkv_client::{Client, Error};
 use tokio::sync::Mutex;
 
@@ -22,17 +22,9 @@ type Limits = BTreeMap<&'static str, u32>;
 pub(crate) struct Room {
     /// The limits that were raised, by bucket, with their former values.
     raised: Mutex<BTreeMap<String, Limits>>,
-    /// The ttls in the export. Others were chosen for this cluster, and stay.
-    exported_ttls_ms: BTreeMap<String, u64>,
-    /// The ttls that were removed.
-    removed_ttls_ms: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Room {
-    pub(crate) fn new(exported_ttls_ms: BTreeMap<String, u64>) -> Room {
-        Room { exported_ttls_ms, ..Room::default() }
-    }
-
     /// Raises the limits that `entry` exceeds. It must be within those that any bucket can have.
     pub(crate) async fn make(&self, client: &Client, entry: &Entry) -> Result<(), Error> {
         // Other entries wait until all nodes know the new limits.
@@ -48,18 +40,6 @@ impl Room {
                 entry.versions.len() + usize::from(entry.concurrent_delete),
             ),
         };
-        if entry.is_map()
-            && !client.view().features().is_enabled(Feature::Counters)
-            && let Some(ttl_ms) = client.view().buckets().ttl_ms(bucket)
-            && self.exported_ttls_ms.get(bucket) == Some(&ttl_ms)
-        {
-            output::note(format_args!(
-                "bucket {bucket}: removing ttl={} until the import ends, because it has maps; values that others put meanwhile without a ttl will not expire",
-                text::ttl(Some(ttl_ms))
-            ));
-            self.removed_ttls_ms.lock().await.insert(bucket.clone(), ttl_ms);
-            set_ttl(client, bucket, None).await?;
-        }
         for (name, limit, needed) in [
             ("key_bytes_max", key_bytes_max, entry.address.key.len()),
             ("value_bytes_max", value_bytes_max, value_bytes),
@@ -81,12 +61,6 @@ impl Room {
     /// Gives the buckets their former limits.
     pub(crate) async fn restore(&self, client: &Client) -> Result<(), CliError> {
         let mut failed = Vec::new();
-        for (bucket, ttl_ms) in take(&mut *self.removed_ttls_ms.lock().await) {
-            if let Err(error) = set_ttl(client, &bucket, Some(ttl_ms)).await {
-                failed
-                    .push(format!("bucket {bucket} had ttl={} ({error})", text::ttl(Some(ttl_ms))));
-            }
-        }
         for (bucket, limits) in take(&mut *self.raised.lock().await) {
             if let Err(error) = set(client, &bucket, &limits).await {
                 let limits = text::join(limits.iter().map(|(name, was)| format!("{name}={was}")));
@@ -101,16 +75,6 @@ impl Room {
             failed.join("; ")
         )))
     }
-}
-
-pub(crate) async fn set_ttl(
-    client: &Client,
-    bucket: &str,
-    ttl_ms: Option<u64>,
-) -> Result<(), Error> {
-    client.propose(BucketTtl { bucket: bucket.into(), ttl_ms }.to_change(), vec![]).await?;
-    wait_until_known(client).await;
-    Ok(())
 }
 
 async fn set(client: &Client, bucket: &str, limits: &Limits) -> Result<(), Error> {

@@ -2,9 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dynkv_client::proto::{
-    Conflict, ContextToken, FailureCode, Feature, FeatureDisabled, Lifetime, Lives,
-};
+use dynkv_client::proto::{Conflict, ContextToken, FailureCode, Lifetime, Lives};
 use dynkv_client::{ChangeMap, Client, Context, Error, Fetched};
 
 use super::replicas::Replicas;
@@ -48,11 +46,6 @@ impl Writer<'_> {
     async fn write_trimmed(&self, entry: Entry) -> Result<Written, Error> {
         let Writer { client, timeout, replace_newer, .. } = *self;
         let Address { bucket, key } = &entry.address;
-        let counts = client.view().features().is_enabled(Feature::Counters);
-        if !counts && entry.has_expiring_elements() {
-            let disabled = FeatureDisabled { feature: Feature::Counters };
-            return Err(invalid(format!("the map expires: {disabled}")));
-        }
         let mut get = client.get(bucket, key.clone()).timeout(timeout).witnessed();
         // Another region may have newer data.
         if client.view().buckets().quorum(bucket).is_regional() {
@@ -77,11 +70,11 @@ impl Writer<'_> {
                 change.lifetime(Lifetime::UntilMs(until_ms)).as_default().await?;
                 return Ok(Written::Stored { siblings_replaced: 0 });
             }
-            Decision::Touch(until_ms) if counts => {
+            Decision::Touch(until_ms) => {
                 get.touch(Lifetime::UntilMs(until_ms)).await?;
                 return Ok(Written::Stored { siblings_replaced: 0 });
             }
-            Decision::Newer | Decision::Touch(_) => return Ok(Written::Newer),
+            Decision::Newer => return Ok(Written::Newer),
             Decision::Write if self.is_deleted_if_missing(&entry) => return Ok(Written::Missing),
             Decision::Write => {}
         }
@@ -94,7 +87,7 @@ impl Writer<'_> {
             return Ok(stored);
         }
         if entry.is_mixed() {
-            let message = "the entry has both a map and values: keep one kind, or import the unchanged export into nodes of 0.1.3 or later";
+            let message = "the entry has both a map and values: keep one kind, or import the unchanged export";
             return Err(invalid(message.into()));
         }
         if let Some(room) = self.room {
@@ -121,9 +114,7 @@ impl Writer<'_> {
         let view = client.view();
         if entry.is_map() {
             let differs = || invalid("the parts of the map expire at different times".into());
-            let counts = view.features().is_enabled(Feature::Counters);
             let lifetime = match entry.lifetime().ok_or_else(differs)? {
-                _ if !counts => Lifetime::OfBucket,
                 // Otherwise the new elements would expire with those that they replace.
                 Lifetime::OfBucket if view.buckets().ttl_ms(bucket).is_none() => {
                     Lifetime::Unlimited
@@ -144,13 +135,9 @@ impl Writer<'_> {
             let deleted = self.delete(&entry.address, &context).await?;
             context = in_next_life(context, &deleted);
         }
-        let (all, has_expiry) = (entry.versions.len(), view.features().is_enabled(Feature::Data));
+        let all = entry.versions.len();
         for (written, version) in entry.versions.into_iter().enumerate() {
             let Version { value, content_type, meta, lifetime, .. } = version;
-            let lifetime = match lifetime {
-                Lifetime::Unlimited if !has_expiry => Lifetime::OfBucket,
-                lifetime => lifetime,
-            };
             // All with the context of the read: they replace what it found, but not each other.
             let put = client.put(bucket, key.clone(), value).context(&context);
             let put = meta.into_iter().fold(put, |put, (name, value)| put.meta(name, value));

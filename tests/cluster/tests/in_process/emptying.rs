@@ -3,7 +3,7 @@
 use dynkv_admin::empty::{Emptied, Emptying};
 use dynkv_client::Client;
 use dynkv_net::Role;
-use dynkv_proto::{BucketProperties, BucketTtl, Conflict, Feature};
+use dynkv_proto::{BucketProperties, BucketTtl, Conflict};
 use dynkv_tests::{
     cluster::{Cluster, id},
     http::{request, start_gateway},
@@ -106,14 +106,6 @@ async fn drop_needs_an_admin_and_all_members() {
     let reset = BucketProperties { conflict: Conflict::Lww, ..BucketProperties::default() };
     assert_eq!((view.buckets().get("b"), view.buckets().ttl_ms("b")), (&reset, None));
     assert!(!view.buckets().is_set("b"));
-}
-
-#[tokio::test]
-async fn emptying_needs_the_feature() {
-    let cluster = Cluster::unfounded_with(3, [Feature::Moving].into_iter().collect()).await;
-    cluster.create_cluster().await;
-    let error = Emptying::new("b").run(&cluster.client(Role::Admin).await, |_| {}).await;
-    assert!(error.unwrap_err().to_string().contains("dyn cluster enable data"));
 }
 
 #[tokio::test]

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use dynkv_proto::FeatureSet;
 use dynkv_tests::{
     cluster::{Cluster, id},
     wait::eventually,
@@ -208,16 +207,5 @@ async fn sliding_session_cannot_undo_a_logout() {
         expect(at, 200, &format!("DELETE {key}"), "").await;
         expect(at, if header == "if-match" { 412 } else { 200 }, &late, "ann").await;
         expect(at, 404, &format!("GET {key}?touch=30m"), "").await;
-    }
-}
-
-#[tokio::test]
-async fn refusals_name_the_missing_feature() {
-    let cluster = Cluster::unfounded_with(3, FeatureSet::default()).await;
-    cluster.create_cluster().await;
-    let at = gateway(&cluster).await;
-    for line in ["POST touch/b/k?ttl=1s", "GET kv/b/k?touch=1s"] {
-        let refusal = expect(at, 400, line, "").await.text();
-        assert!(refusal.contains("dyn cluster enable counters"), "{line}: {refusal}");
     }
 }

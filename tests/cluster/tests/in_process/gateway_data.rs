@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use dynkv_http::Options;
 use dynkv_net::Role;
-use dynkv_proto::{FeatureSet, PutId};
+use dynkv_proto::PutId;
 use dynkv_tests::{
     cluster::Cluster,
     http::{HttpAnswer, request, start_gateway},
@@ -201,27 +201,20 @@ async fn concurrent_delete_changes_the_etag() {
 }
 
 #[tokio::test]
-async fn if_match_works_without_the_feature() {
-    let cluster = Cluster::unfounded_with(3, FeatureSet::default()).await;
-    cluster.create_cluster().await;
-    let at = gateway(&cluster).await;
+async fn if_match_passes_again_only_with_its_id() {
+    let (_cluster, [at, _]) = start().await;
     let first = expect(at, 200, "PUT kv/b/k if-none-match=*", "v").await;
     let line = format!("PUT kv/b/k if-match={}", first.header("etag"));
     expect(at, 200, &format!("{line} dynkv-put-id={}", PutId(1)), "w").await;
     expect(at, 200, &format!("{line} idempotency-key={}", PutId(1)), "w").await;
     expect(at, 412, &line, "x").await;
+}
+
+#[tokio::test]
+async fn bucket_accepts_the_properties_that_it_shows() {
+    let (_cluster, [at, _]) = start().await;
     let properties = expect(at, 200, "GET buckets/b", "").await.text();
     expect(at, 200, "PUT buckets/b", &properties).await;
-    for (line, body) in [
-        ("PUT kv/b/k?ttl=1s", ""),
-        (&format!("DELETE kv/b/k?if_tag={ABSENT}"), ""),
-        ("PUT buckets/b", r#"{"ttl":"1s"}"#),
-        ("GET map/b/m", ""),
-        ("POST map/b/m", r#"{"edits":[{"op":"insert","field":"f"}]}"#),
-    ] {
-        let refusal = expect(at, 400, line, body).await.text();
-        assert!(refusal.contains("dyn cluster enable data"), "{line}: {refusal}");
-    }
 }
 
 #[tokio::test]

@@ -13,9 +13,7 @@ use std::{
 use bytes::Bytes;
 use dynkv_client::{ChangeMap, Client, Error, Fetched, Options};
 use dynkv_net::Role;
-use dynkv_proto::{
-    ChangeId, ContextToken, ELEMENTS_MAX, Element, FailureCode, Feature, Hops, Lifetime,
-};
+use dynkv_proto::{ChangeId, ContextToken, ELEMENTS_MAX, Element, FailureCode, Hops, Lifetime};
 use dynkv_ring::Position;
 use dynkv_tests::{
     cluster::{Cluster, id},
@@ -371,24 +369,4 @@ async fn lifetimes_and_counters_are_imported() {
         let shown = dyn_(&to, dir, &format!("bucket show {bucket}")).await.ok();
         assert!(shown.ends_with("\nttl=1d\ndelete_wins=true\n"), "{shown}");
     }
-}
-
-#[tokio::test]
-#[ignore = "`.ci/run clusters`"]
-async fn expiring_maps_need_the_feature() {
-    let dir = tempfile::tempdir().unwrap();
-    let features = [Feature::Moving, Feature::Data].into_iter().collect();
-    let (dir, to) = (dir.path(), Cluster::unfounded_with(3, features).await);
-    to.create_cluster().await;
-    to.wait_until_ready().await;
-    let lines = [
-        r#"{"dynkv_export":3,"ttls_ms":{"s":60000}}"#,
-        r#"{"bucket":"s","key":"a","siblings":[{"value":"","field":"f","time_ms":5}]}"#,
-        r#"{"bucket":"s","key":"b","siblings":[{"value":"","field":"f","time_ms":5,"expires_ms":9e13}]}"#,
-        r#"{"complete":true}"#,
-    ];
-    fs::write(dir.join("export"), lines.join("\n")).unwrap();
-    let ran = dyn_(&to, dir, "import export").await;
-    assert!(ran.code == Some(3) && ran.stderr.contains("dyn cluster enable counters"), "{ran:?}");
-    assert_eq!(dyn_(&to, dir, "ls s").await.ok(), "a\n");
 }

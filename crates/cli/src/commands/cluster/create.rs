@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use dynkv_admin::members::spec::{MemberSpec, shared_host};
 use dynkv_admin::problems::PARTITIONS_OF_NODE_MIN;
-use dynkv_client::proto::{self, Feature, FirstMember, StatusReply};
+use dynkv_client::proto::{self, FirstMember, StatusReply};
 use dynkv_client::ring::{Founding, FoundingId, Member, PartitionCount};
 use dynkv_client::{Client, Error};
 use futures_util::future::join_all;
@@ -140,13 +140,6 @@ impl Create {
                 )));
             }
             let view = refreshed.map_err(CliError::of("cluster create"))?;
-            for feature in Feature::known() {
-                if !view.features().is_enabled(feature) {
-                    output::note(format_args!(
-                        "the feature {feature} is off, because some members do not know it: see `dyn cluster features`"
-                    ));
-                }
-            }
             if usize::from(self.replicas) > self.member.len() {
                 output::note(format_args!(
                     "there are fewer members than {} replicas ({members}): all of them store each key",
@@ -229,7 +222,7 @@ impl Create {
             members.sort_by_key(|member| member.id);
             members
         };
-        // An earlier release may have had another default.
+        // The default depends on the `dyn` that has founded the cluster.
         self.partitions.is_none_or(|given| given == founding.partitions)
             && founding.replicas == self.replicas
             && sorted(&mut founding.members.iter())

@@ -251,7 +251,6 @@ impl Run {
         }
         let header = header(source, self.client.view().buckets(), chosen);
         self.writer.header = Some(header);
-        self.writer.format_max = format::of_any_key(self.client.view().features());
         self.writer.need(format::OF_VALUES);
         Ok(buckets)
     }
@@ -347,8 +346,6 @@ impl Run {
 struct Writer {
     /// The first line, while its format is undecided.
     header: Option<Value>,
-    /// The highest format that a key can need.
-    format_max: u32,
     piece: Vec<u8>,
     pieces: Option<mpsc::Sender<Vec<u8>>>,
     thread: Option<JoinHandle<io::Result<()>>>,
@@ -367,7 +364,6 @@ impl Writer {
         });
         Writer {
             header: None,
-            format_max: format::OF_COUNTERS,
             piece: Vec::new(),
             pieces: Some(pieces),
             thread: Some(thread),
@@ -378,7 +374,7 @@ impl Writer {
     /// Notes that the export needs `format`. Writes the first line if no key can need a higher one.
     fn need(&mut self, format: u32) {
         let Some(header) = &mut self.header else { return };
-        if raise_format(header, format) >= u64::from(self.format_max) {
+        if raise_format(header, format) >= u64::from(format::OF_ANY_KEY) {
             self.write_header();
         }
     }
@@ -400,7 +396,7 @@ impl Writer {
         let written = self.piece.len() - before;
         self.bytes += written as u64;
         if self.piece.len() >= UNDECIDED_BYTES_MAX {
-            self.need(self.format_max);
+            self.need(format::OF_ANY_KEY);
         }
         if self.header.is_none() && self.piece.len() >= PIECE_BYTES {
             self.send().await?;
