@@ -20,7 +20,7 @@ pub(crate) fn no_answer<T>(node: &str) -> NodeAnswer<T> {
 
 pub(crate) fn node_info(id: &str) -> NodeInfo {
     let address = format!("{id}.example:7401");
-    NodeInfo { id: id.parse().unwrap(), address, boot: 4, disk: 0, version: "0.1.0".into() }
+    NodeInfo { id: id.parse().unwrap(), address, boot: 4, disk: 0, version: "0.2.0".into() }
 }
 
 pub(crate) fn peer(id: &str, connected: bool, phi_milli: u64) -> PeerStatus {
@@ -34,7 +34,7 @@ pub(crate) fn peer(id: &str, connected: bool, phi_milli: u64) -> PeerStatus {
         silent_ms: Some(1500),
         address: format!("{id}.example:7401"),
         boot: 7,
-        version: "0.1.0".into(),
+        version: "0.2.0".into(),
         load: Some(NodeLoad { records: 896, disk_bytes: 2048, hints: 3, oldest_hint_s: Some(61) }),
         features: Some(FeatureSet::known()),
         certificate_expired: false,

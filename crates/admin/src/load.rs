@@ -60,11 +60,7 @@ pub async fn keys(
     if rows.iter().all(|row| row.answer.is_err()) {
         // A refusal says more than the silence of a node that is down.
         let errors = rows.iter().filter_map(|row| row.answer.as_ref().err());
-        let error = errors.min_by_key(|error| match error {
-            Error::NotDone { code: FailureCode::Forbidden, .. } => 0,
-            Error::NotDone { code: FailureCode::UnknownKind, .. } => 1,
-            _ => 2,
-        });
+        let error = errors.min_by_key(|error| error.code() != Some(FailureCode::Forbidden));
         if let Some(error) = error {
             return Err(AdminError::of("the load of keys")(error.clone()));
         }

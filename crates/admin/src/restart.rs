@@ -68,7 +68,7 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
     let (in_memory, untold) = (with_engine(Some(true)), with_engine(None));
     if !untold.is_empty() {
         verdict.warnings.push(format!(
-            "the engine of {} is unknown (silent, or older than 0.1.5): with --engine memory, ask without --for-restart",
+            "the engine of {} is unknown (silent): with --engine memory, ask without --for-restart",
             text::join(untold)
         ));
     }

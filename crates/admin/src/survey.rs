@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dynkv_client::proto::{
-    DiskUseReply, ExpiringCredential, FailureCode, HealthReply, HintsReply, Holdings,
-    RedundancyReply, TransfersReply, Warning, WarningKind,
+    DiskUseReply, ExpiringCredential, HealthReply, HintsReply, Holdings, RedundancyReply,
+    TransfersReply, Warning, WarningKind,
 };
 use dynkv_client::ring::NodeId;
-use dynkv_client::{Client, ClusterView, Error, metric_samples};
+use dynkv_client::{Client, ClusterView};
 use tokio::time::{Instant, timeout};
 
 use crate::condition::ask_witnesses;
@@ -89,7 +89,7 @@ impl Survey {
             quotas,
             Box::pin(snapshots::report_in(&round, client, &ids)),
             round.status(members, limit, is_brief),
-            round.ask(&ids, |node| health(client.clone(), node)),
+            round.ask(&ids, |node| client.health(node).timeout(limit)),
             round.ask(&ids, |node| client.hints(node).timeout(limit)),
             round.ask(&ids, |node| client.transfers(node).timeout(limit)),
             round.ask(&ids, |node| -> Question<_> {
@@ -134,42 +134,4 @@ impl Survey {
             tokio::join!(Box::pin(Survey::take(client)), expiring, silent_seeds(client), sizes);
         Survey { expiring, silent_seeds, sizes, ..survey }
     }
-}
-
-/// Asks a node for its health. Nodes of 0.1.1 have the numbers in their metrics, and the warnings
-/// only in their status.
-fn health(client: Client, node: NodeId) -> Question<HealthReply> {
-    Box::pin(async move {
-        let limit = answer_time(&client);
-        let metrics = match client.health(node).timeout(limit).await {
-            Err(Error::NotDone { code: FailureCode::UnknownKind, .. }) => {
-                client.metrics(node).timeout(limit).await?
-            }
-            answer => return answer,
-        };
-        let sum = |name| metric_samples(&metrics, name).map(|(_, value)| value).sum::<f64>() as u64;
-        Ok(HealthReply {
-            warnings: Vec::new(),
-            partitions_without_majority: sum("dynkv_partitions_without_majority"),
-            records_unhealed: sum("dynkv_records_unhealed"),
-            puts_refused_siblings: sum("dynkv_puts_refused_siblings_total"),
-            requests_refused_memory: sum("dynkv_requests_refused_memory"),
-        })
-    })
-}
-
-/// The kind of a warning that came as a sentence only. These are the words of 0.1.1, which cannot
-/// change any more.
-pub(crate) fn from_sentence(text: &str) -> Warning {
-    let after = |words| text.split_once(words).unwrap_or_default().1;
-    let kinds = [
-        ("hot key", WarningKind::HotKey, after(" are for ")),
-        ("many siblings", WarningKind::Siblings, after(" the key ")),
-        ("the CA of", WarningKind::Ca, ""),
-        ("its certificate", WarningKind::Certificate, ""),
-        ("its clock", WarningKind::Clock, ""),
-    ];
-    let known = kinds.into_iter().find(|(start, ..)| text.starts_with(start));
-    let (_, kind, key) = known.unwrap_or(("", WarningKind::Other, ""));
-    Warning { kind, key: key.into(), text: text.into() }
 }

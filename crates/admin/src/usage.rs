@@ -82,8 +82,6 @@ pub struct Usage {
     pub omits_buckets: bool,
     /// The members that have not answered, or not in time.
     pub unanswered: Vec<NodeId>,
-    /// Those of them whose version is too old to count.
-    pub too_old: Vec<NodeId>,
 }
 
 impl Usage {
@@ -109,8 +107,6 @@ impl Usage {
         let cause = if self.partitions_missing == 0 {
             let many = "there are too many buckets to count each of them in all partitions";
             return self.omits_buckets.then(|| many.into());
-        } else if !self.too_old.is_empty() {
-            format!("upgrade {}, because nodes count from 0.1.3 on", text::join(&self.too_old))
         } else if !self.unanswered.is_empty() {
             format!("{} did not answer; see `dyn status`", text::join(&self.unanswered))
         } else {
@@ -138,7 +134,6 @@ pub async fn report(client: &Client, buckets: &[String]) -> Result<Usage, Error>
         partitions_missing: 0,
         omits_buckets: false,
         unanswered: Vec::new(),
-        too_old: Vec::new(),
     };
     let (all, mut offers, mut replies) = (open.clone(), Vec::new(), Vec::new());
     for _ in 0..ATTEMPTS {
@@ -227,7 +222,7 @@ async fn ask_offers(
     open: &BTreeSet<u32>,
     usage: &mut Usage,
 ) -> Result<Vec<(NodeId, BucketSizesReply)>, Error> {
-    (usage.unanswered, usage.too_old) = (member_ids(&client.view()), Vec::new());
+    usage.unanswered = member_ids(&client.view());
     let mut questions = FuturesUnordered::new();
     for node in usage.unanswered.clone() {
         let request = BucketSizes::new(Default::default(), buckets.to_vec());
@@ -245,16 +240,12 @@ async fn ask_offers(
                 offers.push((node, offer));
             }
             Err(error) if error.code() == Some(FailureCode::Forbidden) => return Err(error),
-            Err(error) if error.code() == Some(FailureCode::UnknownKind) => {
-                usage.too_old.push(node);
-            }
             Err(_) => {}
         }
         if lacking.is_empty() {
             until = until.min(Instant::now() + STRAGGLERS_WITHIN);
         }
     }
-    usage.too_old.sort();
     Ok(offers)
 }
 

@@ -51,7 +51,7 @@ impl Change {
     }
 
     /// Whether it has increments, and replaces nothing.
-    pub(crate) fn only_counts(&self) -> bool {
+    fn only_counts(&self) -> bool {
         let mut edits = self.edits.values();
         !self.clears && !self.edits.is_empty() && edits.all(|edit| matches!(edit, Edit::Add(_)))
     }

@@ -25,10 +25,6 @@ const IN_TIME_MAX: Duration = Duration::from_secs(1);
 /// lifetime. Increments can starve it for long, and a failover must not wait as long again.
 const IN_TIME_MAX_IF_REFUSED: Duration = Duration::from_millis(200);
 
-/// A change drops its id when it has starved for so long. A leader of 0.1.7 lets only such a change
-/// replace unread writes.
-const STARVED_MAX: Duration = Duration::from_millis(500);
-
 /// Returns the time for a further step of a command.
 pub(crate) fn time_left(deadline: Instant) -> Result<Duration, Reply> {
     let text = "the command ran out of time: repeat it, name fewer keys, or look at `dyn status`";
@@ -240,7 +236,6 @@ impl Key<'_> {
         plan: Change,
     ) -> Result<Stored, Error> {
         let read = &basis.read;
-        let only_counts = plan.only_counts();
         // At another replica, a concurrent change would miss the first `EXPIRE`.
         let mut change = self.client.change(self.bucket, self.name.clone()).at_leader();
         if plan.has_context {
@@ -264,9 +259,6 @@ impl Key<'_> {
         }
         if let Some(unread) = plan.unread {
             change = change.on_unread(unread, basis.late_from(unread));
-            if basis.starved > STARVED_MAX && unread == Unread::Replace {
-                change = change.without_id();
-            }
         }
         change = match plan.rank {
             Rank::Sliding => change,
@@ -281,12 +273,7 @@ impl Key<'_> {
                 Edit::Remove => change.remove(field),
             };
         }
-        let stored = change.lifetime(plan.lifetime).timeout(self.left()).await?;
-        // Nodes before 0.1.7 drop late increments, instead of refusing them.
-        if only_counts && plan.is_ordered && stored.quantities.is_empty() {
-            return Err(has_ended());
-        }
-        Ok(stored)
+        change.lifetime(plan.lifetime).timeout(self.left()).await
     }
 }
 

@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dynkv_client::proto::{EmptyingStep, FailureCode, TrackEmptying, TrackEmptyingReply};
+use dynkv_client::proto::{EmptyingStep, TrackEmptying, TrackEmptyingReply};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, Error};
 use tokio::time::Instant;
@@ -33,8 +33,6 @@ pub(super) struct Tickets<'a> {
     given: Vec<(NodeId, u64)>,
     /// The index of the ticket that was confirmed last.
     confirmed: AtomicUsize,
-    /// Whether the members that have answered are all older than 0.1.7.
-    are_unknown: bool,
 }
 
 impl<'a> Tickets<'a> {
@@ -44,15 +42,12 @@ impl<'a> Tickets<'a> {
         emptying: &'a Emptying,
     ) -> Result<Tickets<'a>, Error> {
         let confirmed = AtomicUsize::new(0);
-        let mut tickets =
-            Tickets { client, emptying, given: Vec::new(), confirmed, are_unknown: false };
+        let mut tickets = Tickets { client, emptying, given: Vec::new(), confirmed };
         let mut rows = tickets.tell_all(EmptyingStep::Begin).await;
         rows.sort_by_key(|row| row.answered().map(|(_, (_, arrived))| *arrived));
         let answers = rows.iter().filter_map(NodeAnswer::answered);
         tickets.given = answers.filter_map(|(node, (it, _))| Some((node, it.ticket?))).collect();
-        let errors = errors(rows);
-        tickets.are_unknown = tickets.given.is_empty() && errors.iter().any(is_of_old_node);
-        errors.into_iter().find(is_forbidden).map_or(Ok(tickets), Err)
+        errors(rows).into_iter().find(is_forbidden).map_or(Ok(tickets), Err)
     }
 
     /// Has one member confirm that no later run is complete.
@@ -76,13 +71,13 @@ impl<'a> Tickets<'a> {
                 _ => {}
             }
         }
-        if self.are_unknown { Ok(()) } else { Err(Stop::Unconfirmed) }
+        Err(Stop::Unconfirmed)
     }
 
     /// Voids the tickets of earlier runs. Returns why one of them may go on.
     pub(super) async fn end(&self) -> Option<String> {
         self.tell_all(EmptyingStep::End).await.into_iter().find_map(|row| {
-            let error = row.answer.err().filter(|error| !is_of_old_node(error))?;
+            let error = row.answer.err()?;
             Some(format!("{} may let an earlier emptying go on: {error}", row.node))
         })
     }
@@ -109,8 +104,4 @@ impl<'a> Tickets<'a> {
             Ok((reply, Instant::now()))
         })
     }
-}
-
-fn is_of_old_node(error: &Error) -> bool {
-    error.code() == Some(FailureCode::UnknownKind)
 }

@@ -103,8 +103,5 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
     } else if n < was {
         warnings.push(format!("each key keeps {n} of its {was} copies, and requests with r or w above {n} will be refused"));
     }
-    if n != was {
-        warnings.push("upgrade clients and gateways that are older than 0.1.4: their gets and puts will work, but their listings, watches and exports will be refused for good".into());
-    }
     warnings
 }

@@ -17,7 +17,6 @@ use crate::nodes::{
     NodeAnswer, NodeStatus, PeerState, is_failed_lookup, lost_address, needs_certificate,
     peer_state, reason, successor,
 };
-use crate::survey::from_sentence;
 use crate::text;
 
 /// The problems of each node, in the order of `rows`. `view` is the digest of the client's history.
@@ -122,11 +121,23 @@ fn of_status(status: &StatusReply, health: Option<&HealthReply>) -> Vec<Problem>
         problems.push(Problem::of(Warning, "disk", node, &status.disk_problem, help));
     }
     let warnings = match health {
-        Some(health) if !health.warnings.is_empty() => health.warnings.clone(),
-        _ => status.warnings.iter().map(|text| from_sentence(text)).collect(),
+        Some(health) => health.warnings.clone(),
+        None => status.warnings.iter().map(|text| from_sentence(text)).collect(),
     };
     problems.extend(warnings.into_iter().map(|warning| of_warning(node, warning)));
     problems
+}
+
+/// A warning of the status, which has no kinds. A client of single buckets gets only those, because
+/// it may not ask for the health.
+fn from_sentence(text: &str) -> proto::Warning {
+    let kinds = [
+        ("the CA of", WarningKind::Ca),
+        ("its certificate", WarningKind::Certificate),
+        ("its clock", WarningKind::Clock),
+    ];
+    let known = kinds.into_iter().find(|(start, _)| text.starts_with(start));
+    proto::Warning::new(known.map_or(WarningKind::Other, |(_, kind)| kind), text.into())
 }
 
 fn of_silence(row: &NodeStatus, error: &Error, rows: &[NodeStatus]) -> Problem {
@@ -508,11 +519,18 @@ mod tests {
             ("the CA of its certificate has expired: replace it", "certificate", "dyn cert ca"),
             ("its clock is 90 s behind those of most other members", "clock", "timedatectl"),
             ("n9 at x:1 belongs to another founding", "warning", "log of n1"),
-            ("hot key: 50 % of 1000 requests per second are for b/k", "hot_key", "locate b/k"),
-            ("many siblings: 11 at the latest read of the key b/k", "siblings", "dyn get b/k"),
         ] {
             let problem = of_warning("n1".parse().unwrap(), from_sentence(warning));
             assert_eq!((problem.code, &problem.text[..]), (code, warning));
+            assert!(problem.help.contains(help), "{problem:?}");
+        }
+        for (kind, code, help) in [
+            (WarningKind::HotKey, "hot_key", "locate b/k"),
+            (WarningKind::Siblings, "siblings", "dyn get b/k"),
+        ] {
+            let warning = proto::Warning { kind, key: "b/k".into(), text: "its words".into() };
+            let problem = of_warning("n1".parse().unwrap(), warning);
+            assert_eq!((problem.code, &problem.text[..]), (code, "its words"));
             assert!(problem.help.contains(help), "{problem:?}");
         }
         let sick = StatusReply {

@@ -26,9 +26,7 @@ use super::absent::Coverage;
 use super::fetch::{FetchReport, fetch_into};
 use super::folder::{Destination, Folder};
 use super::manifest::{Absence, AbsentNode, Origin};
-use super::nodes::{
-    Snapshot, SnapshotsReport, TOO_OLD, delete_with, failures, list, problem_of, report,
-};
+use super::nodes::{Snapshot, SnapshotsReport, delete_with, failures, list, problem_of, report};
 use super::progress::Progress;
 use super::take::{all_written, default_name, new_set, take_set};
 use crate::error::AdminError;
@@ -187,10 +185,6 @@ pub async fn back_up(
     check_founded(client)?;
     let mut members = member_ids(&client.view());
     let listed = report(client, &members).await.check_allowed()?;
-    if !listed.too_old.is_empty() {
-        let old = text::join(&listed.too_old);
-        return Err(refused(format_args!("of {old}: {TOO_OLD}. `dyn export` works meanwhile")));
-    }
     let mut silent = listed.silent();
     members.retain(|member| silent.iter().all(|(node, _)| node != member));
     if members.is_empty() {

@@ -91,7 +91,8 @@ pub struct Part {
     pub host: String,
     /// When the files were written by the node's clock, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The number that the files of one snapshot have in common; 0 for a store, and before 0.1.3.
+    /// The number that the files of one snapshot have in common; 0 for a store, and for files
+    /// without such a number.
     pub set: u64,
     /// The number of nodes that make up the whole cluster; 0 if this file may show another moment.
     pub set_size: u32,
@@ -244,7 +245,7 @@ impl Manifest {
         let Some(first) = self.nodes.first() else { return Some("it has no files".into()) };
         let (found, wanted) = (self.nodes.len(), first.set_size as usize);
         if self.nodes.iter().any(|part| part.set == 0) {
-            Some("a version before 0.1.3 took it, which did not note whether the files show one moment".into())
+            Some("the version that took it did not note whether the files show one moment".into())
         } else if self.nodes.iter().any(|part| part.set != first.set) {
             Some("its files come from different snapshots of the same name".into())
         } else if let (Some(origin), Some(_)) = (&self.backup, &self.absent) {

@@ -29,8 +29,6 @@ pub struct SnapshotsReport {
     pub stores: Vec<OfNode<Store>>,
     /// When the latest snapshot that has completely left the cluster was taken.
     pub last_backup_ms: Option<u64>,
-    /// The nodes before 0.1.3. They list their snapshots, but no stores, and hand out nothing.
-    pub too_old: Vec<NodeId>,
     /// The nodes that did not answer.
     pub unanswered: Vec<Unanswered>,
 }
@@ -142,8 +140,7 @@ impl SnapshotsReport {
         if !holders.is_empty() {
             return Ok(holders);
         }
-        let old = self.too_old.iter().filter(|_| is_store_name(name));
-        let unknown = [self.silent(), old.map(|node| (*node, TOO_OLD.into())).collect()].concat();
+        let unknown = self.silent();
         Err(match unknown.is_empty() {
             true => AdminError::NotFound(format!("no node has {name}: see `dyn snapshot list`")),
             false => AdminError::Refused(format!("{name} was not found, but {}", list(&unknown))),
@@ -151,13 +148,9 @@ impl SnapshotsReport {
     }
 }
 
-pub(super) const TOO_OLD: &str =
-    "versions before 0.1.3 neither send nor delete files; upgrade, or do that on the host";
-
 /// Why a node has not done its part.
 pub(super) fn explain(error: &Error) -> String {
     match error {
-        Error::NotDone { code: FailureCode::UnknownKind, .. } => TOO_OLD.into(),
         Error::Unknown { message, .. } => message.clone(),
         other => reason(other),
     }
@@ -217,9 +210,6 @@ pub(crate) async fn report_in(
                 report.stores.extend(stores.map(|item| OfNode { node, item }));
                 let noted = Some(reply.backup_ms).filter(|time_ms| *time_ms > 0);
                 report.last_backup_ms = report.last_backup_ms.max(noted);
-            }
-            Err(error) if error.code() == Some(FailureCode::UnknownKind) => {
-                report.too_old.push(node);
             }
             Err(error) => report.unanswered.push(Unanswered::of(node, error)),
         }

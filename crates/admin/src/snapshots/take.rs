@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::nodes::Snapshot;
 use super::progress::Progress;
 use crate::error::AdminError;
-use crate::nodes::{NodeAnswer, Question, answer_time, ask_each, check_refused};
+use crate::nodes::{NodeAnswer, answer_time, ask_each, check_refused};
 use crate::report::reports;
 use crate::text;
 
@@ -83,16 +83,7 @@ pub(super) async fn take_set(
     let frozen = check_refused("snapshot create", frozen)?;
     let frozen: Vec<NodeId> = frozen.iter().filter_map(|row| Some(row.answered()?.0)).collect();
     let request = TakeSnapshot::new(name.into(), set, frozen);
-    let taken = ask_each(client, nodes, |node| -> Question<_> {
-        let taken = client.take_snapshot(node, request.clone(), limit);
-        let of_older_node = client.create_snapshot(node, name.to_owned()).timeout(limit);
-        Box::pin(async move {
-            match taken.await {
-                Err(Error::NotDone { code: FailureCode::UnknownKind, .. }) => of_older_node.await,
-                answer => answer,
-            }
-        })
-    });
+    let taken = ask_each(client, nodes, |node| client.take_snapshot(node, request.clone(), limit));
     let (mut rows, mut late) = (Vec::new(), Vec::new());
     for NodeAnswer { node, answer } in check_refused("snapshot create", taken.await)? {
         if !request.frozen.contains(&node) || !answer.as_ref().is_ok_and(|taken| taken.frozen) {

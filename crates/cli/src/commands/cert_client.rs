@@ -46,7 +46,7 @@ pub(super) struct Client {
     /// The address of a node; may be repeated, and one that answers is enough
     #[arg(long, required_unless_present = "force", value_name = "HOST:PORT", value_parser = check_address)]
     seed: Vec<String>,
-    /// The region in which the client runs. Clients before 0.1.4 refuse a file with a region
+    /// The region in which the client runs
     #[arg(long, value_name = "NAME")]
     region: Option<String>,
     /// The cluster file to write, or - for stdout

@@ -161,9 +161,6 @@ fn table(answers: &[NodeAnswer<CompactReply>]) -> String {
             let note = reply.failure.clone().unwrap_or_default();
             [row.node.to_string(), state.into(), text::bytes(reply.done_bytes), note]
         }
-        Err(error) if error.code() == Some(FailureCode::UnknownKind) => {
-            short_row(row.node, "too old", "upgrade it to 0.1.6 or later".into())
-        }
         Err(error) => short_row(row.node, "no answer", error.to_string()),
     };
     output::table(["node", "state", "replaced", "note"], &[2], answers.iter().map(row).collect())

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     fn node(id: &str, known: Option<FeatureSet>) -> NodeFeatures {
-        NodeFeatures { node: id.parse().unwrap(), version: "0.1.0".into(), known }
+        NodeFeatures { node: id.parse().unwrap(), version: "0.1.8".into(), known }
     }
 
     fn on(changes: impl IntoIterator<Item = Change>) -> Features {
@@ -172,9 +172,9 @@ mod tests {
             &off,
             &mixed,
             "off",
-            "not known to n2 (dynkv 0.1.0): upgrade; no answer from n3: start",
+            "not known to n2 (dynkv 0.1.8): upgrade; no answer from n3: start",
         );
-        check(&on, &mixed, "on", "not known to n2 (dynkv 0.1.0), so they do not serve: upgrade");
+        check(&on, &mixed, "on", "not known to n2 (dynkv 0.1.8), so they do not serve: upgrade");
         // A feature that is off and that no node knows is listed, but is missing on no node.
         let old = [node("n1", none())];
         assert_eq!(missing(&off, &old, &old[0]), None);
@@ -182,7 +182,7 @@ mod tests {
             missing(&on, &old, &old[0]).as_deref(),
             Some("does not know the feature moving")
         );
-        check(&off, &old, "off", "not known to n1 (dynkv 0.1.0): upgrade");
+        check(&off, &old, "off", "not known to n1 (dynkv 0.1.8): upgrade");
     }
 
     #[test]

@@ -58,12 +58,6 @@ fn print(report: &SnapshotsReport) -> Result<(), CliError> {
             text::utc(time_ms)
         ));
     }
-    if !report.too_old.is_empty() {
-        output::note(format_args!(
-            "nodes before 0.1.3 ({}) list no stores that were set aside: see `dyn diag`",
-            text::join(&report.too_old)
-        ));
-    }
     Ok(())
 }
 

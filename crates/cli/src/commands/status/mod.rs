@@ -402,8 +402,8 @@ mod tests {
         let never = PeerStatus { silent_ms: None, load: None, ..peer("n3", false, 24_000) };
         let table = peers_table(&status("n1", vec![peer("n2", true, 1234), never]));
         let lines = lines(&table);
-        assert_eq!(lines[1], "n2 n2.example:7401 up 1.2 0.1ms 1s ago 7 896 2.0 KiB 3, 1m 1s 0.1.0");
-        assert_eq!(lines[2], "n3 n3.example:7401 down 24.0 - never 7 - - - 0.1.0");
+        assert_eq!(lines[1], "n2 n2.example:7401 up 1.2 0.1ms 1s ago 7 896 2.0 KiB 3, 1m 1s 0.2.0");
+        assert_eq!(lines[2], "n3 n3.example:7401 down 24.0 - never 7 - - - 0.2.0");
     }
 
     #[test]
