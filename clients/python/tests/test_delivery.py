@@ -11,8 +11,7 @@ from test_failures import refusal
 
 from dynkv._connections import has_ended  # isort: skip
 
-OLD_READ = (200, {"fields": {}, "context": "c1", "next_id": "i1"})
-READ = (200, OLD_READ[1] | {"ttl_ms": None})
+READ = (200, {"fields": {}, "context": "c1", "next_id": "i1", "ttl_ms": None})
 DONE = (200, {"quantities": {"n": 7}, "value": 7})
 BUSY = refusal(409, "busy", code="map_busy")
 OFFER, STRICT, ONCE = {"id": "i1", "unless_busy": True}, {"id": "i1"}, {"without_id": True}
@@ -90,19 +89,6 @@ class Delivery(unittest.TestCase):
         counter.add()
         self.assertRaisesRegex(dynkv.RequestError, "count twice", counter.add)
         self.assertEqual(len(gateway.requests), 2)
-
-    def test_older_gateway_gets_an_id(self):
-        def unknown(name):
-            return refusal(400, f"no change: unknown field `{name}`", code="invalid")
-
-        for answers, expected in (
-            ([OLD_READ], [STRICT]),
-            ([READ, unknown("unless_busy"), READ], [OFFER, STRICT]),
-            ([READ, BUSY, unknown("without_id"), READ], [OFFER, ONCE, STRICT]),
-        ):
-            gateway = self.gateway(*answers, (200, {}))
-            self.assertIsNone(self.bucket(gateway.url).map("k").increment("n"))
-            self.assertEqual(deliveries(gateway), expected)
 
     def test_old_id_is_replaced_once(self):
         late = refusal(409, "old", code="change_time")

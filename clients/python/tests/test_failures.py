@@ -1,4 +1,4 @@
-"""Older gateways, broken streams and cancelled tasks, against gateways that answer as told."""
+"""Refused writes, broken streams and cancelled tasks, against gateways that answer as told."""
 
 import asyncio
 import json
@@ -14,13 +14,12 @@ from test_transport import STORED
 
 import dynkv.aio  # isort: skip
 
-ONE = {"context": "c1", "siblings": [{"value": "[1]"}]}
-TAGGED = ONE | {"tag": "1" * 32}
+TAGGED = {"context": "c1", "siblings": [{"value": "[1]"}], "tag": "1" * 32}
 EVENTS = HEAD + b"\r\n"
 
 
 def change(key, cursor):
-    data = json.dumps(ONE | {"key": key})
+    data = json.dumps(TAGGED | {"key": key})
     return f"event: change\nid: {cursor}\ndata: {data}\n\n".encode()
 
 
@@ -36,43 +35,17 @@ class Writes(unittest.TestCase):
     gateway = test_transport.Repetition.gateway
     bucket = test_transport.Repetition.bucket
 
-    def changes(self, bucket):
-        def edit():
-            with bucket.edit("k") as value:
-                value.append(2)
-
-        return edit, lambda: bucket.update("k", lambda value: [*value, 2])
-
-    def assert_plain(self, request):
-        _, path, headers, body = request
-        self.assertRegex(path, r"^/v1/kv/b/k\?timeout=\w+$")
-        self.assertEqual((headers["Dynkv-Context"], body), ("c1", b"[1,2]"))
-
-    def test_old_gateway_gets_one_read_and_a_plain_put(self):
-        gateway = self.gateway()
-        for call in self.changes(self.bucket(gateway.url)):
-            gateway.answers += [(200, ONE), (200, STORED)]
-            call()
-            self.assert_plain(gateway.requests[-1])
-
-    def test_cluster_without_the_feature_gets_a_plain_put(self):
-        gateway = self.gateway()
-        refused = refusal(400, "in any words", code="invalid")
-        edit, update = self.changes(self.bucket(gateway.url))
-        for call, again in ((edit, [(300, TAGGED)]), (update, [])):
-            gateway.answers += [(200, TAGGED), *again, refused, (200, STORED)]
-            call()
-            self.assert_plain(gateway.requests[-1])
+    def update(self, gateway):
+        self.bucket(gateway.url).update("k", lambda value: [*value, 2])
 
     def test_update_drops_no_expiry_and_hides_no_refusal(self):
         invalid = refusal(400, "no", code="invalid")
         expiring = TAGGED | {"siblings": [{"value": "[1]", "expires_ms": 10**12}]}
         for ttl_s, *answers in (
             (1, (200, TAGGED), invalid),
-            (None, (200, expiring), invalid, invalid),
-            (None, (200, ONE), invalid),
-            (None, (200, TAGGED), invalid, invalid),
-            (None, (200, TAGGED), refusal(400, "the feature 'data'", code="context")),
+            (None, (200, expiring), invalid),
+            (None, (200, TAGGED), invalid),
+            (None, (200, TAGGED), refusal(400, "no", code="context")),
         ):
             gateway = self.gateway(*answers, (200, STORED))
             with self.assertRaises(dynkv.RequestError):
@@ -80,19 +53,12 @@ class Writes(unittest.TestCase):
             self.assertEqual(len(gateway.requests), len(answers))
             if answers[0][1] is expiring:
                 self.assertIn(f"expires_ms={10**12}", gateway.requests[-1][1])
-                self.assertNotIn("keep", gateway.requests[-1][1])
-
-    def test_update_keeps_its_id_at_an_older_gateway(self):
-        new = self.gateway((200, TAGGED), None)
-        old = self.gateway(refusal(400, "no parameter ttl", code="invalid"), (200, STORED))
-        self.changes(self.bucket(new.url, old.url))[1]()
-        self.assert_plain(old.requests[-1])
-        self.assertEqual(old.requests[-1][2]["Idempotency-Key"], new.requests[1][2]["Dynkv-Put-Id"])
+                self.assertIn("ttl=keep", gateway.requests[-1][1])
 
     def test_update_that_may_have_passed_is_not_applied_again(self):
         gateway = self.gateway((200, TAGGED), None, refusal(412, "changed", "unknown"))
         with self.assertRaises(dynkv.ConditionError) as caught:
-            self.changes(self.bucket(gateway.url))[1]()
+            self.update(gateway)
         self.assertEqual((caught.exception.outcome, len(gateway.requests)), ("unknown", 3))
 
     def test_update_gives_up_after_its_conflicts_and_its_time(self):
@@ -100,7 +66,7 @@ class Writes(unittest.TestCase):
         few = mock.patch("dynkv._bucket._CONFLICTS_MIN", 3)
         late = mock.patch("dynkv._bucket.time", **{"monotonic.side_effect": [0, 99]})
         with few, late, self.assertRaises(dynkv.ConditionError) as caught:
-            self.changes(self.bucket(gateway.url))[1]()
+            self.update(gateway)
         self.assertEqual((caught.exception.outcome, gateway.answers), ("not_done", []))
 
     def test_batch_repeats_only_what_has_failed(self):

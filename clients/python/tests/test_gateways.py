@@ -9,7 +9,7 @@ import test_runtimes
 import test_transport
 from support import PATIENCE_S, dynkv
 from test_delivery import DONE, READ
-from test_failures import ONE, refusal
+from test_failures import TAGGED, refusal
 from test_transport import STORED
 
 OK = 200, STORED
@@ -44,7 +44,7 @@ class Blocking(unittest.TestCase):
             (OK, lambda bucket: bucket.touch("k", 1)),
             (OK, lambda bucket: bucket.get("k", touch_s=1)),
             (OK, lambda bucket: bucket.read("k", touch_s=1)),
-            ((200, ONE), lambda bucket: bucket.read("k", touch_s=1, meta=True)),
+            ((200, TAGGED), lambda bucket: bucket.read("k", touch_s=1, meta=True)),
             (READ, lambda bucket: bucket.map("k").read(touch_s=1)),
             (READ, lambda bucket: bucket.map("k").add("a")),
             (DONE, lambda bucket: bucket.counter("k").add()),

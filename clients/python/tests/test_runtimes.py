@@ -169,10 +169,10 @@ class Wire(unittest.TestCase):
             self.bucket(self.gateway(*[b""] * 9), timeout_s=0.2).counter("k").get()
         self.assertEqual(caught.exception.outcome, "not_done")
 
-    def test_codec_may_return_text_or_a_buffer(self):
-        for body, sent in (("ab", b"ab"), (memoryview(b"abcd").cast("H"), b"abcd")):
-            encoded = Request("PUT", "/", body=body).encode("", "", 1.0)
-            self.assertTrue(encoded.endswith(b"Length: %d\r\n\r\n%s" % (len(sent), sent)))
+    def test_codec_may_return_a_buffer(self):
+        body = memoryview(b"abcd").cast("H")
+        encoded = Request("PUT", "/", body=body).encode("", "", 1.0)
+        self.assertTrue(encoded.endswith(b"Length: 4\r\n\r\nabcd"))
 
     def test_blocked_loop_keeps_an_answer_that_has_arrived(self):
         value = b"v" * 100_000

@@ -17,7 +17,7 @@ from ._batch import Operation
 from ._blocking import operation, stream
 from ._codecs import Codec
 from ._counter import Counter
-from ._errors import BatchError, ConditionError, Error, IncompleteError, RequestError, SiblingsError
+from ._errors import BatchError, ConditionError, Error, IncompleteError, SiblingsError
 from ._http import CONTEXT_HEADER_MAX, Request, Transport, problem
 from ._map import Fields, Map, fields_of
 from ._reader import Answer
@@ -45,7 +45,7 @@ class Versions(Generic[T]):
     context: str
     #: Changes with each write.
     etag: str
-    #: For `if_tag`. Empty if the gateway has no conditions.
+    #: For `if_tag`.
     tag: str = field(default="", compare=False)
     #: The seconds until the latest value expires, and that time in milliseconds since 1970.
     ttl_s: float | None = field(default=None, compare=False)
@@ -272,7 +272,7 @@ class Bucket(Generic[T]):
     async def _end_edit(
         self, key: str | bytes, default: T | None, versions: Versions[T], value: T
     ) -> None:
-        if default is None and versions.tag and not self._exists(await self._read(key, {})):
+        if default is None and not self._exists(await self._read(key, {})):
             # Deleted, or hidden by a failure. Either way the caller must know.
             raise KeyError(key)
         # No condition: the block cannot run again, and a sibling loses nothing.
@@ -292,8 +292,6 @@ class Bucket(Generic[T]):
         If another write comes between, `change` is called again with the new value. Raises
         ConditionError after at least 100 conflicts and `timeout_s`, and KeyError if there is
         neither a value nor a default. The value keeps metadata and, without `ttl_s`, its expiry.
-
-        Without the cluster's feature `data`, concurrent updates become siblings.
         """
         if inspect.iscoroutinefunction(change):
             raise TypeError("update cannot await its function: pass an ordinary one")
@@ -305,7 +303,7 @@ class Bucket(Generic[T]):
             current = await self._current(key, versions, default)
             value = await self._transport.runtime.call(change, current)
             try:
-                await self._replace(key, value, versions, versions.tag or None, ttl)
+                await self._replace(key, value, versions, versions.tag, ttl)
                 return value
             except ConditionError as error:
                 conflicts += 1
@@ -530,7 +528,7 @@ class Bucket(Generic[T]):
         """Writes a changed value, with the expiry and the metadata of the one that was read."""
         options: dict[str, Any] = {"ttl": ttl, "if_tag": if_tag}
         meta = {}
-        if read.tag and self._exists(read):
+        if self._exists(read):
             meta = read.meta or {}
             if ttl is None and read.expires_ms is not None:
                 # With "keep", a touch since the read stays in effect.
@@ -538,17 +536,7 @@ class Bucket(Generic[T]):
             elif ttl is None:
                 # Otherwise it would get the ttl of the bucket.
                 options["ttl"] = "none"
-        try:
-            await self._put(key, value, options, meta, read.context, None)
-        except RequestError as error:
-            # Without the feature `data`, and at gateways of 0.1.1, a tag and "none" are invalid.
-            # If anything else is invalid, the put is refused without these two as well.
-            # Gateways before 0.1.3 know no "keep", and no touches.
-            if error.code != "invalid" or ttl is not None or not any(options.values()):
-                raise
-            put_id = error.put_id if error.outcome == "unknown" else None
-            older = options | {"ttl": None} if "expires_ms" in options else {}
-            await self._put(key, value, older, meta, read.context, put_id)
+        await self._put(key, value, options, meta, read.context, None)
 
     async def _put(
         self,
@@ -627,7 +615,7 @@ class Bucket(Generic[T]):
             [self._codec.decode(value_of(sibling)) for sibling in siblings],
             described["context"],
             etag,
-            described.get("tag", ""),
+            described["tag"],
             seconds_left(latest),
             latest.get("expires_ms"),
             latest.get("meta", {}),

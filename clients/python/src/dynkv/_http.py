@@ -126,15 +126,10 @@ class Request:
             head += _header("Idempotency-Key" if self.is_repeated else "Dynkv-Put-Id", self.put_id)
         body = self.payload() or b""
         if type(body) is not bytes:
-            body = _as_bytes(body)
+            # A codec may return a buffer, whose length need not count bytes.
+            body = memoryview(body).tobytes()
         head += self.times(len(body))
         return f"{head}Content-Length: {len(body)}\r\n\r\n".encode("latin-1") + body
-
-
-def _as_bytes(body: Any) -> bytes:
-    """What a codec returns instead of bytes. The length of a buffer need not count bytes."""
-    # Released clients have sent text as Latin-1.
-    return body.encode("latin-1") if isinstance(body, str) else memoryview(body).tobytes()
 
 
 def _header(name: str, value: str) -> str:

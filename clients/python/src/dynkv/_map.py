@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from dataclasses import field as data_field
@@ -142,9 +141,8 @@ class Map(Generic[T]):
     ) -> dict[str, int]:
         """Makes several edits together, in the order of these parameters.
 
-        Returns the new quantities of the incremented fields. Without the cluster's feature
-        `counters`, and at gateways before 0.1.3, it returns none. Neither does a change that
-        `one_life` drops, because its context comes from before a delete.
+        Returns the new quantities of the incremented fields. It returns none if `one_life` drops
+        the change, because its context comes from before a delete.
 
         put_id, context: from a RequestError whose outcome is unknown, to repeat the same edits.
         """
@@ -183,12 +181,12 @@ class Map(Generic[T]):
         else:
             repeated = _Change(self._path, change | {"id": put_id}, is_repeated=True)
             answer = await self._send(repeated)
-        quantities = answer.get("quantities", {})
+        quantities = answer["quantities"]
         return {name: quantity for name, quantity in quantities.items() if quantity is not None}
 
     async def _send_new(self, change: dict[str, Any], needs_context: bool) -> Any:
         """Sends a change in one way after the other, while it has certainly had no effect."""
-        is_busy, is_old = self._path in self._transport.busy_maps, False
+        is_busy = self._path in self._transport.busy_maps
         refusals: set[str] = set()
         removes = any(edit["op"] in ("clear", "remove") for edit in change["edits"])
         reads = needs_context and "context" not in change
@@ -207,9 +205,7 @@ class Map(Generic[T]):
             if is_busy:
                 delivery: dict[str, Any] = {"without_id": True}
             else:
-                # Gateways before 0.1.3 do not tell the time left.
-                may_offer = "ttl_ms" in read and not is_old
-                delivery = {"id": read["next_id"]} | ({"unless_busy": True} if may_offer else {})
+                delivery = {"id": read["next_id"], "unless_busy": True}
             try:
                 return await self._send(_Change(self._path, change | delivery))
             except RequestError as error:
@@ -219,8 +215,6 @@ class Map(Generic[T]):
                 if error.code == "map_busy":
                     is_busy = True
                     self._transport.busy_maps.add(self._path)
-                elif error.code == "invalid" and _UNKNOWN_DELIVERY.search(error.detail):
-                    is_busy, is_old = False, True
                 elif error.code == "context" and reads:
                     # The cluster has added up the increments that were just read.
                     del change["context"]
@@ -234,10 +228,6 @@ class Map(Generic[T]):
             error.put_id = request.members.get("id", error.put_id)
             error.context = request.members.get("context")
             raise
-
-
-# How a gateway before 0.1.3 refuses the members that it does not know.
-_UNKNOWN_DELIVERY = re.compile("unknown field `(unless_busy|without_id)`")
 
 
 class _Change(Request):

@@ -18,7 +18,7 @@ T = TypeVar("T")
 # A gateway sends a comment more often than this, so a longer silence is a lost connection.
 _SILENCE_S = 30.0
 _PAUSE_MAX_S = 0.5
-# Proxies refuse headers of 8 kB. Shorter cursors stay there, because older gateways know no POST.
+# Proxies refuse headers of 8 kB. A longer cursor is sent as the body of a POST.
 _CURSOR_HEADER_MAX = 6000
 
 
