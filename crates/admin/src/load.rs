@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dynkv_client::proto::{BucketLoadReply, FailureCode, KeyLoadReply, check_bucket_name};
-use dynkv_client::{Client, Error};
+use dynkv_client::Client;
 use serde::Serialize;
 
 use crate::error::AdminError;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use dynkv_admin::{snapshots, usage};
 use dynkv_client::Client;
-use dynkv_client::proto::{CompactReply, FailureCode};
+use dynkv_client::proto::CompactReply;
 use dynkv_client::ring::NodeId;
 use futures_util::future::join_all;
 use serde::Serialize;

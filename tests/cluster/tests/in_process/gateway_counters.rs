@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 
 use dynkv_tests::{
-    cluster::{Cluster, id},
+    cluster::id,
     wait::eventually,
 };
 use serde_json::{Value, json};
 
-use crate::gateway_data::{batch, expect, gateway, send, start};
+use crate::gateway_data::{batch, expect, send, start};
 
 const HOUR_MS: u64 = 3_600_000;
 
