@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dynkv_client::proto::{BucketLoadReply, FailureCode, KeyLoadReply, check_bucket_name};
 use dynkv_client::Client;
+use dynkv_client::proto::{BucketLoadReply, FailureCode, KeyLoadReply, check_bucket_name};
 use serde::Serialize;
 
 use crate::error::AdminError;

@@ -82,6 +82,10 @@ pub struct Options {
     pub playground: Option<Playground>,
     /// The memory for the bodies of requests and answers, in bytes. Default: 64 MiB.
     pub body_bytes_max: usize,
+    /// The origins whose pages may call the gateway from a browser, for example
+    /// `https://shop.example.com`. They need a token, except at a
+    /// [local](crate::Listener::bind_local) listener. Default: none.
+    pub cors_origins: Vec<String>,
 }
 
 impl Default for Options {
@@ -91,6 +95,7 @@ impl Default for Options {
             report: None,
             playground: None,
             body_bytes_max: BODY_BYTES_MAX,
+            cors_origins: Vec::new(),
         }
     }
 }
@@ -106,8 +111,6 @@ pub(crate) struct Inner {
     pub(crate) options: Options,
     /// The nodes that run in this process now.
     pub(crate) nodes: RwLock<Vec<NodeId>>,
-    /// The origins whose pages may call it.
-    pub(crate) cors_origins: Vec<String>,
     pub(crate) budget: Budget,
     /// A permit for each request that may wait for a change.
     pub(crate) waiting: Arc<Semaphore>,
@@ -122,13 +125,6 @@ impl Gateway {
     /// Creates a gateway to the cluster of `client`. Pass it to
     /// [`Listener::serve`](crate::Listener::serve).
     pub fn new(client: Client, options: Options) -> Gateway {
-        Gateway::with_cors(client, options, Vec::new())
-    }
-
-    /// Like [`new`](Gateway::new), and lets the pages of these origins call it from a browser, for
-    /// example `https://shop.example.com`. They need a token, except at a
-    /// [local](crate::Listener::bind_local) listener.
-    pub fn with_cors(client: Client, options: Options, cors_origins: Vec<String>) -> Gateway {
         let (budget, metrics) = (Budget::new(options.body_bytes_max), Metrics::new());
         let waiting = Arc::new(Semaphore::new(WAITING_MAX));
         let (events, watchers) = (Events::new(), Watchers::new());
@@ -136,7 +132,6 @@ impl Gateway {
             client,
             nodes: RwLock::new(options.nodes.clone()),
             options,
-            cors_origins,
             budget,
             waiting,
             metrics,

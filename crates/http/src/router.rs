@@ -127,7 +127,10 @@ impl Routes {
         let Routes { gateway, access, router } = self;
         let is_for_key = request.uri().path().strip_prefix(KEYS).is_some_and(|it| it.contains('/'));
         // The router removes the body from the answer to HEAD, and adds the headers of CORS.
-        if !is_for_key || request.method() == Method::HEAD || !gateway.cors_origins.is_empty() {
+        if !is_for_key
+            || request.method() == Method::HEAD
+            || !gateway.options.cors_origins.is_empty()
+        {
             let Ok(response) = router.call(request).await;
             return response;
         }
@@ -210,7 +213,7 @@ fn router(gateway: Arc<Inner>, access: Arc<Access>) -> Router {
         .fallback(async || no_path())
         .layer(middleware::from_fn(guard))
         .with_state(gateway.clone());
-    cors::add(router, &gateway.cors_origins)
+    cors::add(router, &gateway.options.cors_origins)
 }
 
 /// Checks what all requests have in common, and counts them.

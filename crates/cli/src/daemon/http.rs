@@ -324,14 +324,19 @@ impl Http {
                 Err(error) => drop(ready.send(Err(error))),
                 Ok((listener, addresses, client)) => {
                     let client = nodes.first().map(|node| client.beside(*node)).unwrap_or(client);
-                    let (playground, cors) = match listen {
+                    let (playground, cors_origins) = match listen {
                         Listen::Dev(playground, dev) => (Some(playground), dev.cors_origin),
                         Listen::Https(_, https) => (None, https.cors_origin),
                     };
                     let report = Some(dynkv_http::report as MakeReport);
-                    let options =
-                        dynkv_http::Options { nodes, report, playground, ..Default::default() };
-                    let gateway = Gateway::with_cors(client.clone(), options, cors);
+                    let options = dynkv_http::Options {
+                        nodes,
+                        report,
+                        playground,
+                        cors_origins,
+                        ..Default::default()
+                    };
+                    let gateway = Gateway::new(client.clone(), options);
                     // If the command has ended meanwhile, `stopping` ends the gateway at once.
                     let _ = ready.send(Ok((addresses, gateway.clone(), listener.certificates())));
                     listener.serve(gateway, async { drop(stopping.await) }).await;

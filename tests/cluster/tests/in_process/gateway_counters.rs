@@ -2,10 +2,7 @@
 
 use std::net::SocketAddr;
 
-use dynkv_tests::{
-    cluster::id,
-    wait::eventually,
-};
+use dynkv_tests::{cluster::id, wait::eventually};
 use serde_json::{Value, json};
 
 use crate::gateway_data::{batch, expect, send, start};

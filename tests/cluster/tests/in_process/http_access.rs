@@ -41,7 +41,8 @@ pub(crate) async fn start_with(cluster: &Cluster, options: Options) -> SocketAdd
     let tokens = TokenVerifier::new(&identity).unwrap();
     let listener = Listener::bind(loopback(), tls, tokens).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let gateway = Gateway::with_cors(cluster.client(Role::Admin).await, options, vec![SHOP.into()]);
+    let options = Options { cors_origins: vec![SHOP.into()], ..options };
+    let gateway = Gateway::new(cluster.client(Role::Admin).await, options);
     tokio::spawn(listener.serve(gateway, std::future::pending()));
     address
 }
