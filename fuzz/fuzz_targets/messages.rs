@@ -13,38 +13,29 @@ macro_rules! decoders {
 
 /// A decoder for each kind of message.
 const DECODERS: &[fn(&[u8])] = decoders!(
-    Admit AdmitReply CopyRecords CopyRecordsReply Create CreateReply CreateSnapshot
-    CreateSnapshotReply Diff DiffReply DrainHints DrainHintsReply Failure FoundingAccept
-    FoundingAcceptReply FoundingPrepare FoundingPrepareReply FoundingTell FoundingTellReply Freeze
-    FreezeReply GcDecide GcDecideReply GcDrop GcDropReply GcMarks GcMarksReply GcPrepare
-    GcPrepareReply Get GetReply Gossip GossipReply Hints HintsReply InspectKey InspectKeyReply
-    ChangeMap Clock ClockReply FullGetReply GcClock GcClockReply GcDropBefore PutWith
-    FullInspectKeyReply ListAll Restore
-    FullPutWith FullTouch FullReplicaPut ReplacingPut FindRepetition FindRepetitionReply
-    ListMany ListManyReply ReplicaListMany ReplicaListManyReply
-    Health HealthReply Progress ProgressReply
-    WatchPoll WatchPollReply WatchStart WatchStartReply
-    LimitTransfers LimitTransfersReply List ListBuckets ListBucketsReply ListReply Metrics
-    MetricsReply Propose ProposeReply Put PutLookup PutLookupReply PutReply ReconfigAccept
-    ReconfigAcceptReply ReconfigExchange ReconfigExchangeReply ReconfigJoin ReconfigJoinReply
-    ReconfigPrepare ReconfigPrepareReply ReconfigReady ReconfigReadyReply Repair RepairReply
-    RepairStatus RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList ReplicaListReply
-    BucketSizes BucketSizesReply
-    Redundancy RedundancyReply DiskUse DiskUseReply Holding HoldingReply Expiring ExpiringReply
-    Compact CompactReply
-    TrackEmptying TrackEmptyingReply
-    Refill GcOffer GcOfferReply Enrol EnrolReply RollCall RollCallReply KeeperList KeeperListReply
-    GcAskKeeper GcAskKeeperReply
-    BucketLoad BucketLoadReply KeyLoad KeyLoadReply InspectPartition InspectPartitionReply
-    TakeSnapshot StoresAside StoresAsideReply BeginFetch BeginFetchReply FetchPiece FetchPieceReply
-    EndFetch NoteBackup NotedReply DeleteSnapshot DeleteSnapshotReply
-    GcAskBatch GcAskBatchReply GcDecideBatch GcDropBatch GcPrepareBatch GcVotesReply
-    ReplicaPut ReplicaPutReply SetBackgroundShare SetBackgroundShareReply Snapshots SnapshotsReply
-    States StatesReply Status StatusReply StopRepair StopRepairReply StopVerify StopVerifyReply
-    Transfers TransfersReply TreeCompare TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply
-    Verify VerifyReply VerifyStatus VerifyStatusReply View ViewReply
-    FullPutLookupReply Promise PromiseReply PromisedPut
-    EditMap EditMapReply FullClockReply Scoped Touch
+    Admit AdmitReply BeginFetch BeginFetchReply BucketLoad BucketLoadReply BucketSizes
+    BucketSizesReply Clock ClockReply Compact CompactReply CopyRecords CopyRecordsReply Create
+    CreateReply CreateSnapshot CreateSnapshotReply DeleteSnapshot DeleteSnapshotReply Diff DiffReply
+    DiskUse DiskUseReply DrainHints DrainHintsReply EditMap EditMapReply EndFetch Enrol EnrolReply
+    Expiring ExpiringReply Failure FetchPiece FetchPieceReply FindRepetition FindRepetitionReply
+    FoundingAccept FoundingAcceptReply FoundingPrepare FoundingPrepareReply FoundingTell
+    FoundingTellReply Freeze FreezeReply GcAskBatch GcAskBatchReply GcAskKeeper GcAskKeeperReply
+    GcDecideBatch GcDropBatch GcDropReply GcOffer GcOfferReply GcPrepareBatch GcVotesReply Get
+    GetReply Gossip GossipReply Health HealthReply Hints HintsReply Holding HoldingReply InspectKey
+    InspectKeyReply InspectPartition InspectPartitionReply KeeperList KeeperListReply KeyLoad
+    KeyLoadReply LimitTransfers LimitTransfersReply List ListAll ListBuckets ListBucketsReply
+    ListMany ListManyReply ListReply Metrics MetricsReply NoteBackup NotedReply Progress
+    ProgressReply Promise PromiseReply PromisedPut Propose ProposeReply Put PutLookup PutLookupReply
+    PutReply PutWith ReconfigAccept ReconfigAcceptReply ReconfigExchange ReconfigExchangeReply
+    ReconfigJoin ReconfigJoinReply ReconfigPrepare ReconfigPrepareReply ReconfigReady
+    ReconfigReadyReply Redundancy RedundancyReply Refill Repair RepairReply RepairStatus
+    RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList ReplicaListMany ReplicaListManyReply
+    ReplicaListReply ReplicaPut ReplicaPutReply Restore RollCall RollCallReply Scoped
+    SetBackgroundShare SetBackgroundShareReply Snapshots SnapshotsReply States StatesReply Status
+    StatusReply StopRepair StopRepairReply StopVerify StopVerifyReply StoresAside StoresAsideReply
+    TakeSnapshot Touch TrackEmptying TrackEmptyingReply Transfers TransfersReply TreeCompare
+    TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply Verify VerifyReply VerifyStatus
+    VerifyStatusReply View ViewReply WatchPoll WatchPollReply WatchStart WatchStartReply
 );
 
 fn decode<M: Message>(header: &[u8]) {

@@ -3,7 +3,7 @@
 #![no_main]
 
 use bytes::Bytes;
-use dynkv_proto::{BucketChange, Conflict, ContextToken, FeatureChange, State};
+use dynkv_proto::{BucketChange, Conflict, ContextToken, Feature, State};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
@@ -11,7 +11,7 @@ fuzz_target!(|data: &[u8]| {
     let _ = State::digest(&bytes);
     let _ = ContextToken::decode(data);
     let _ = BucketChange::from_payload(data);
-    let _ = FeatureChange::from_payload(data);
+    let _ = Feature::from_payload(data);
     if let Ok(state) = State::decode(bytes) {
         let again = State::decode(state.encode()).expect("an encoded state is valid");
         assert_eq!(again, state);

@@ -30,14 +30,6 @@ def binary() -> str:
     return subprocess.check_output([ROOT / "ops/package/compile"], text=True).strip()
 
 
-class CommandError(RuntimeError):
-    """A command of `dyn` has ended with an unexpected exit code."""
-
-    def __init__(self, words: str, code: int, stderr: str) -> None:
-        super().__init__(f"dyn {words}: exit code {code}: {stderr}")
-        self.code = code
-
-
 class Nodes:
     """Processes of the program `dyn`, with their files in `folder`.
 
@@ -84,7 +76,7 @@ class Nodes:
             check=False,
         )
         if done.returncode not in codes:
-            raise CommandError(words, done.returncode, done.stderr)
+            raise RuntimeError(f"dyn {words}: exit code {done.returncode}: {done.stderr}")
         return done.stdout
 
     def bench(self, words: str) -> Any:

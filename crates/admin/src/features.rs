@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dynkv_client::proto::{Feature, FeatureSet, Features};
+use dynkv_client::proto::{Feature, Features, Level};
 use dynkv_client::ring::NodeId;
 
 use crate::nodes::NodeStatus;
@@ -15,8 +15,8 @@ pub struct NodeFeatures {
     pub node: NodeId,
     /// Its version of dynkv.
     pub version: String,
-    /// From the node itself, or else what other nodes last heard; `None` if there is neither.
-    pub known: Option<FeatureSet>,
+    /// Its level. From the node itself, or else what other nodes last heard.
+    pub known: Option<Level>,
 }
 
 impl NodeFeatures {
@@ -26,15 +26,13 @@ impl NodeFeatures {
         let of = |NodeStatus { info, answer }: &NodeStatus| {
             let (node, own) = (info.id, answer.as_ref().ok());
             let heard = answers().flat_map(|status| &status.peers).filter(|peer| peer.id == node);
-            let latest = heard.filter(|peer| peer.features.is_some()).max_by_key(|peer| peer.boot);
+            let latest = heard.filter(|peer| peer.level.is_some()).max_by_key(|peer| peer.boot);
             let version =
                 own.map(|status| &status.node.version).or(latest.map(|peer| &peer.version));
             NodeFeatures {
                 node,
                 version: version.unwrap_or(&info.version).clone(),
-                known: own
-                    .map(|status| status.features.clone())
-                    .or(latest.and_then(|peer| peer.features.clone())),
+                known: own.map(|status| status.level).or(latest.and_then(|peer| peer.level)),
             }
         };
         rows.iter().map(of).collect()
@@ -42,7 +40,7 @@ impl NodeFeatures {
 
     /// Whether the node knows a feature; `None` if that is unknown.
     pub fn knows(&self, number: u16) -> Option<bool> {
-        self.known.as_ref().map(|features| features.numbers().any(|known| known == number))
+        self.known.map(|level| Level(number) <= level)
     }
 }
 
@@ -56,7 +54,7 @@ pub fn missing(on: &Features, all: &[NodeFeatures], node: &NodeFeatures) -> Opti
 
 /// The numbers of all features that are enabled or that a node knows.
 pub fn numbers(on: &Features, all: &[NodeFeatures]) -> BTreeSet<u16> {
-    let known = all.iter().filter_map(|node| node.known.as_ref()).flat_map(FeatureSet::numbers);
+    let known = all.iter().filter_map(|node| node.known).flat_map(Level::numbers);
     on.iter().map(|change| change.number).chain(known).collect()
 }
 
@@ -64,6 +62,6 @@ pub fn numbers(on: &Features, all: &[NodeFeatures]) -> BTreeSet<u16> {
 pub fn name(on: &Features, number: u16) -> String {
     let switched_on =
         || on.iter().find(|change| change.number == number).map(|change| change.name.clone());
-    let known = Feature::from_number(number).map(|feature| feature.name().to_owned());
+    let known = Feature::from_number(number).map(|feature| feature.name);
     known.or_else(switched_on).unwrap_or_else(|| format!("feature {number}"))
 }

@@ -1,7 +1,7 @@
 //! Answers of nodes, for the unit tests of this crate and of the tables in `dynkv-cli`.
 
 use dynkv_client::Error;
-use dynkv_client::proto::{Digest, FeatureSet, NodeInfo, NodeLoad, PeerStatus, StatusReply};
+use dynkv_client::proto::{Digest, Level, NodeInfo, NodeLoad, PeerStatus, StatusReply};
 use dynkv_client::ring::NodeId;
 
 use crate::nodes::NodeAnswer;
@@ -36,7 +36,7 @@ pub(crate) fn peer(id: &str, connected: bool, phi_milli: u64) -> PeerStatus {
         boot: 7,
         version: "0.2.0".into(),
         load: Some(NodeLoad { records: 896, disk_bytes: 2048, hints: 3, oldest_hint_s: Some(61) }),
-        features: Some(FeatureSet::known()),
+        level: Some(Level::LATEST),
         certificate_expired: false,
     }
 }
@@ -60,6 +60,6 @@ pub(crate) fn status(id: &str, peers: Vec<PeerStatus>) -> StatusReply {
         warnings: Vec::new(),
         certificate_expiry_s: None,
         ca_expiry_s: None,
-        features: FeatureSet::known(),
+        level: Level::LATEST,
     }
 }

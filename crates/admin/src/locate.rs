@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dynkv_client::proto::{
-    InspectKeyReply, StoredState, StoredVersion, VersionDetails, are_keepers_limited,
-};
+use dynkv_client::proto::{InspectKeyReply, StoredState, StoredVersion, are_keepers_limited};
 use dynkv_client::ring::{NodeId, Position};
 use dynkv_client::{Client, ClusterView};
 use serde::Serialize;
@@ -47,15 +45,12 @@ pub async fn report(
         let ask = |node| -> Question<_> {
             let is_down = live.state(&node) == live::State::Down;
             let limit = if is_down { REASON_WITHIN } else { answer_time(client) };
-            Box::pin(client.inspect_key(node, bucket, key.to_vec()).timeout(limit).with_details())
+            Box::pin(client.inspect_key(node, bucket, key.to_vec()).timeout(limit).into_future())
         };
-        let mut details = BTreeMap::new();
-        let mut take = |(reply, told): (InspectKeyReply, Vec<VersionDetails>)| {
-            details.extend(told.into_iter().map(|it| (format!("{}:{}", it.actor, it.counter), it)));
-            reply
-        };
-        let rows = ask_each(client, &nodes, ask).await;
-        let rows: Vec<Inspected> = rows.into_iter().map(|row| row.map(&mut take)).collect();
+        let rows: Vec<Inspected> = ask_each(client, &nodes, ask).await;
+        let told = replies(&rows).flat_map(|reply| &reply.details);
+        let details =
+            BTreeMap::from_iter(told.map(|it| (format!("{}:{}", it.actor, it.counter), it)));
         let mut replicas: Vec<_> = rows.iter().map(|row| Replica::of(row, homes, &rows)).collect();
         let states =
             replicas.iter_mut().flat_map(|it| &mut it.stored.answer).flat_map(|it| &mut it.states);

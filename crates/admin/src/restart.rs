@@ -60,9 +60,9 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
     }
     let engine = |node: &NodeId| holdings.reply(node).map(|reply| reply.is_in_memory);
     // A node that is cut off or paused probably has the engine of the others.
-    let is_common = survey.status.iter().any(|row| engine(&row.info.id) == Some(Some(true)));
+    let is_common = survey.status.iter().any(|row| engine(&row.info.id) == Some(true));
     let with_engine = |wanted: Option<bool>| {
-        let has_it = |node: &NodeId| engine(node).unwrap_or(is_common.then_some(true)) == wanted;
+        let has_it = |node: &NodeId| engine(node).or(is_common.then_some(true)) == wanted;
         Vec::from_iter(nodes.iter().copied().filter(has_it))
     };
     let (in_memory, untold) = (with_engine(Some(true)), with_engine(None));

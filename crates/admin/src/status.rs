@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use dynkv_client::proto::{FeatureSet, Features, NodeLoad, PeerStatus, StatusReply};
+use dynkv_client::proto::{Features, Level, NodeLoad, PeerStatus, StatusReply};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView, Error};
 use tokio::time::Instant;
@@ -102,7 +102,7 @@ reports! {
         /// The end of its CA's certificate.
         ca_expires: Option<Expiry> = status.ca_expiry_s.map(Expiry::of),
         /// The features that it knows.
-        features: Vec<String> = names(on, &status.features),
+        features: Vec<String> = names(on, status.level),
         /// How it sees the other nodes.
         peers: Vec<Peer> = status.peers.iter().map(|peer| Peer::of(peer, on)).collect(),
     }
@@ -130,7 +130,7 @@ reports! {
         /// Its load, as gossip reports it.
         load: Option<Load> = peer.load.as_ref().map(Load::of),
         /// The features that it knows, by gossip.
-        features: Option<Vec<String>> = peer.features.as_ref().map(|known| names(on, known)),
+        features: Option<Vec<String>> = peer.level.map(|known| names(on, known)),
         /// The latest error with it; may be empty.
         last_error: String = peer.last_error.clone(),
     }
@@ -174,6 +174,6 @@ pub fn dead_bytes(status: &StatusReply) -> u64 {
     status.disk_bytes.saturating_sub(status.live_bytes)
 }
 
-fn names(on: &Features, known: &FeatureSet) -> Vec<String> {
+fn names(on: &Features, known: Level) -> Vec<String> {
     known.numbers().map(|number| features::name(on, number)).collect()
 }

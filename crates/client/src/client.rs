@@ -417,16 +417,17 @@ impl Client {
 
     /// Founds the cluster through the node at `address`. Needs an administrator's certificate.
     ///
-    /// All members must be up. The features that all of them know are enabled.
+    /// All members must be up. The cluster gets the highest level that all of them know.
     pub fn create_cluster(&self, address: impl Into<String>, request: Create) -> CreateCluster {
         CreateCluster::new(self.inner.clone(), address.into(), request)
     }
 
-    /// Enables a protocol feature. This cannot be undone. Needs an administrator's certificate.
+    /// Raises the cluster to the level of `feature`. This cannot be undone. Needs an
+    /// administrator's certificate.
     ///
     /// Refused unless every member, including those that are down, has announced that it knows the
     /// feature.
-    pub fn enable(&self, feature: Feature) -> Propose {
+    pub fn enable(&self, feature: &Feature) -> Propose {
         self.propose(feature.to_change(), Vec::new())
     }
 

@@ -57,7 +57,7 @@ impl Client {
     /// Asks a node for the credentials of clients that are in use, and end within 14 days.
     ///
     /// # Errors
-    /// [`Error`] if the node does not answer within `timeout`, or is older than 0.1.5.
+    /// [`Error`] if the node does not answer within `timeout`.
     pub async fn expiring(
         &self,
         node: NodeId,
@@ -71,7 +71,7 @@ impl Client {
     /// after 30 s.
     ///
     /// # Errors
-    /// [`Error`] if no node of 0.1.5 or later takes the report.
+    /// [`Error`] if no node takes the report.
     pub async fn report_expiring(&self, used: Vec<ExpiringCredential>) -> Result<(), Error> {
         let (mut request, until) = (Expiring::default(), deadline(&self.inner, None));
         request.used = used;

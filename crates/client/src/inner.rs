@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use dynkv_net::slack::slack;
-use dynkv_proto::{Digest, FullClockReply, PutId, Quorum};
+use dynkv_proto::{ClockReply, Digest, PutId, Quorum};
 use dynkv_ring::{NodeId, PartitionId};
 use parking_lot::{Mutex, RwLock};
 use rand::rngs::StdRng;
@@ -72,7 +72,7 @@ pub(crate) struct Shared {
     pub(crate) health: Mutex<Health>,
     pub(crate) redirects: Mutex<Redirects>,
     /// What nodes have said about the time, and when: for one partition, or under `None` for all.
-    pub(crate) told: Mutex<BTreeMap<Option<PartitionId>, (FullClockReply, Instant)>>,
+    pub(crate) told: Mutex<BTreeMap<Option<PartitionId>, (ClockReply, Instant)>>,
     pub(crate) time: Mutex<Sample>,
     pub(crate) busy_maps: Mutex<BusyMaps>,
     /// Whether `Client::close` was called. Ends watches, which would otherwise keep trying.
@@ -138,7 +138,7 @@ impl Inner {
         })
     }
 
-    /// The same client for listings of all writes. Nodes before 0.1.5 go by `quorum` instead.
+    /// The same client for listings of all writes. `quorum` must not be regional.
     pub(crate) fn listing_all_writes(&self, quorum: Quorum) -> Arc<Inner> {
         Arc::new(Inner {
             shared: self.shared.clone(),

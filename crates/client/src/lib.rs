@@ -20,7 +20,6 @@
 mod calls;
 mod client;
 mod cluster_file;
-mod compat;
 mod credentials;
 mod data;
 mod error;
@@ -36,8 +35,6 @@ mod watch;
 pub use calls::trace::{Trace, TracedStep};
 pub use client::Client;
 pub use cluster_file::{ClusterFile, ClusterFileError};
-#[doc(hidden)]
-pub use compat::*;
 pub use data::context::{Context, ParseContextError};
 pub use data::get::{Fetched, Get, Sibling};
 pub use data::list::List;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use dynkv_proto::{
-    Buckets, Digest, Features, NodeInfo, Recoveries, Removals, Split, ViewReply, has_n_changed,
+    BelowFloor, Buckets, Digest, Features, NodeInfo, Recoveries, Removals, Split, ViewReply,
+    has_n_changed,
 };
 use dynkv_ring::{DecodeError, Entry, History, HistoryError, Membership, NodeId, Ring};
 use thiserror::Error;
@@ -42,6 +43,8 @@ pub(crate) enum ViewError {
     History(#[from] HistoryError),
     #[error(transparent)]
     Split(#[from] Split),
+    #[error(transparent)]
+    BelowFloor(#[from] BelowFloor),
 }
 
 impl ClusterView {
@@ -57,7 +60,7 @@ impl ClusterView {
         nodes: BTreeMap<NodeId, NodeInfo>,
     ) -> ClusterView {
         let buckets = Buckets::fold(&membership);
-        let features = Features::fold(&membership);
+        let features = Features::fold(&history);
         let has_n_changed = has_n_changed(&membership);
         ClusterView { history, membership, buckets, features, has_n_changed, nodes }
     }
@@ -100,11 +103,14 @@ impl ClusterView {
                 nodes.insert(info.id, info);
             }
         }
-        Ok(match (added, nodes == self.nodes) {
-            (0, true) => None,
-            (0, false) => Some(ClusterView { nodes, ..self.clone() }),
-            _ => Some(ClusterView::of(self.membership.refold(&history), history, nodes)),
-        })
+        if added == 0 {
+            return Ok((nodes != self.nodes).then(|| ClusterView { nodes, ..self.clone() }));
+        }
+        let view = ClusterView::of(self.membership.refold(&history), history, nodes);
+        if view.membership.is_founded() {
+            view.features.check_floor()?;
+        }
+        Ok(Some(view))
     }
 
     /// The history of all membership changes, from which everything else here follows.

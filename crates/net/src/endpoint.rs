@@ -33,7 +33,7 @@ use crate::options::{Options, STREAM_WINDOW_BYTES};
 use crate::serve::{Handler, Service, serve_connection};
 use crate::tls;
 use crate::verify::{CertificateError, Expect};
-use crate::versions::{self, TWO_LANES};
+use crate::versions;
 use crate::wide;
 use crate::wire::{FrameReader, Lane, close_code};
 
@@ -296,7 +296,7 @@ impl Endpoint {
 
     /// Lets the connections that this endpoint opens from now on ping less often than
     /// [`keep_alive_ms`](Options::keep_alive_ms), but at least every 10 s. Their idle timeout grows
-    /// by the same time. Nodes before 0.1.3 close such a connection when it is idle.
+    /// by the same time.
     pub fn set_keep_alive(&self, interval: Duration) {
         *self.0.keep_alive.lock() = interval;
     }
@@ -380,11 +380,7 @@ impl Endpoint {
             let mut ends = [
                 open_stream(&connection, Lane::Small, options).await?,
                 open_stream(&connection, Lane::Background, options).await?,
-                // The handshake has told how many streams the node allows, so only a surplus one
-                // has to wait.
-                timeout(std::time::Duration::ZERO, open_stream(&connection, Lane::Large, options))
-                    .await
-                    .map_err(|_| AttemptError::Protocol(format!("it runs {TWO_LANES}")))??,
+                open_stream(&connection, Lane::Large, options).await?,
             ];
             // The node repeats the lane when it accepts a stream. Only this proves that it has
             // accepted our certificate: in TLS 1.3 the client's handshake is complete before the

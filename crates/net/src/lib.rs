@@ -110,7 +110,6 @@ mod right;
 mod serve;
 #[doc(hidden)]
 pub mod silence;
-mod silence_watch;
 #[doc(hidden)]
 pub mod slack;
 mod tls;
@@ -133,7 +132,6 @@ pub use right::{Forbidden, Right};
 pub use serve::{Handler, Responder};
 #[doc(inline)]
 pub use silence::Liveness;
-pub use silence_watch::SilenceWatch;
 pub use verify::{CertificateError, Expect};
 pub use watch::LivenessWatch;
 pub use wire::Class;

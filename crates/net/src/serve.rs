@@ -20,9 +20,7 @@ use crate::credential::{Credential, GRACE, RevocationList};
 use crate::gate::Gate;
 use crate::name::PeerName;
 use crate::options::Options;
-use crate::slack::slack;
 use crate::verify::CertificateError;
-use crate::versions::{self, THIRD_LANE_WAIT, TWO_LANES};
 use crate::wire::{
     BATCH_BYTES, Batch, Class, FrameReader, Lane, NodeHead, StreamError, close_code, too_large,
 };
@@ -164,7 +162,6 @@ pub(crate) struct Service {
 pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service, gate: Arc<Gate>) {
     let mut tasks = JoinSet::new();
     let mut streams = Vec::new();
-    let mut third = None;
     let mut ended = pin!(service.revocations.ended(&service.credential));
     let drain = loop {
         tokio::select! {
@@ -183,19 +180,8 @@ pub(crate) async fn serve_connection(quinn: quinn::Connection, service: Service,
                 }
                 streams.retain(|(_, stream): &(AbortHandle, Arc<RequestStream>)| !stream.is_closed());
             }
-            incoming = async {
-                if let Some(third) = third.take() { third } else { quinn.accept_bi().await }
-            } => {
+            incoming = quinn.accept_bi() => {
                 let Ok((send, recv)) = incoming else { break false };
-                // A peer sends no request before its second lane is answered.
-                if send.id().index() == 1 {
-                    let wait = THIRD_LANE_WAIT + slack();
-                    third = tokio::time::timeout(wait, quinn.accept_bi()).await.ok();
-                    if third.is_none() {
-                        versions::refuse(&quinn, TWO_LANES);
-                        break false;
-                    }
-                }
                 let stream = Arc::new(RequestStream::new(service.clone()));
                 let reader = FrameReader::new(recv, service.options.frame_bytes_max);
                 let (lane, accepted) = oneshot::channel();

@@ -6,7 +6,7 @@
 //! Invariant: a node is silent only after this process has listened in vain for the whole limit.
 //! Otherwise a client that wakes from a pause would leave all nodes before it reads their answers.
 //!
-//! Only [`Liveness`] is a part of the released interface. The client's specification uses the rest.
+//! Users need only [`Liveness`]. The client's specification uses the rest.
 
 use std::time::Duration;
 

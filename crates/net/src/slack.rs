@@ -1,4 +1,4 @@
-//! More time for peers in tests on a busy machine. It is not a part of the released interface.
+//! More time for peers in tests on a busy machine.
 //!
 //! The limits that detect a failed node are short, so a starved process can pass them, too. A test
 //! of logic therefore adds a *slack* to them. Outside tests, the slack is zero.

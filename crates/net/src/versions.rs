@@ -1,8 +1,4 @@
 //! Recognizes peers that speak another version of the protocol, and tells them so.
-//!
-//! dynkv 0.1.0 names its protocol `dynkv/1`, too. It differs by having two lanes instead of three.
-
-use std::time::Duration;
 
 use dynkv_proto::ALPN;
 use quinn::crypto::rustls::HandshakeData;
@@ -11,13 +7,6 @@ use crate::wire::close_code;
 
 /// This release.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-/// The release with two lanes.
-pub(crate) const TWO_LANES: &str = "dynkv 0.1.0";
-
-/// How long a node waits for the third lane. A peer opens all of its lanes at once, and 0.1.0 waits
-/// two seconds for an answer.
-pub(crate) const THIRD_LANE_WAIT: Duration = Duration::from_secs(1);
 
 /// The protocols with which a node completes the handshake, its own first. It accepts the later
 /// ones only to refuse them in words, which a TLS alert cannot carry.

@@ -22,7 +22,7 @@
 //! gc
 //! membership
 //! core
-//! replica peers
+//! migration replica peers
 //! cluster
 //! partitions
 //! support
@@ -41,6 +41,7 @@ mod coordinator;
 mod core;
 mod gc;
 mod membership;
+mod migration;
 mod moves;
 mod node;
 mod partitions;
@@ -59,10 +60,8 @@ pub use cluster::{LoadError, NotServing, Unfounded, disk::is_old as disk_is_old}
 #[doc(hidden)]
 pub use durable::create_dir_durably;
 pub use membership::JoinError;
-#[doc(hidden)]
-pub use node::compat::*;
 pub use node::conversion::{ConvertError, convert_store};
-pub use node::{HINT_BYTES_MAX, Node, NodeConfig, Parts, StartError, StoreEnd};
+pub use node::{HINT_BYTES_MAX, Node, NodeConfig, Parts, StartError, StoreEnd, migrate_store};
 pub use repair::anti_entropy::{CompareError, KeyDifference};
 pub use snapshots::{
     RestoreError, Restored, restore_absent, restore_elsewhere, restore_generation,

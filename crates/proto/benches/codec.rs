@@ -53,6 +53,8 @@ fn benches(criterion: &mut Criterion) {
         stamp: Stamp::default(),
         durable: false,
         hint_for: None,
+        is_unpromised: false,
+        replaced: None,
     };
     let body = state(1).encode();
     criterion.bench_function("replica_put/encode", |b| {

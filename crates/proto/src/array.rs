@@ -3,8 +3,7 @@
 /// Declares a part of a message, as [`dynkv_state::array!`] does, but `#[non_exhaustive]`.
 ///
 /// The struct can thus gain fields, and needs a constructor for other crates. The word `exhaustive`
-/// leaves the attribute out. It is only for structs that were released without it, because programs
-/// may build those with literals.
+/// leaves the attribute out. Other crates then build the struct with a literal.
 macro_rules! array {
     ($(#[$meta:meta])* exhaustive $vis:vis $name:ident $body:tt) => {
         dynkv_state::array! { $(#[$meta])* $vis $name $body }

@@ -1,7 +1,7 @@
 //! The messages that stop late attempts of a write (`docs/internals/protocols/late-attempts.md`).
 
 use crate::{
-    Digest, FullGetReply, Get, Lifetime, Put, PutId, PutReply, PutWith,
+    PutId,
     array::{array, message},
 };
 
@@ -27,48 +27,6 @@ impl AttemptTimes {
     pub fn earliest(self, other: AttemptTimes) -> AttemptTimes {
         let deadline_ms = self.deadline_ms.into_iter().chain(other.deadline_ms).min();
         AttemptTimes::new(self.repeat_after_ms.min(other.repeat_after_ms), deadline_ms)
-    }
-}
-
-message! {
-    /// A [`PutWith`] with further fields, which older nodes skip.
-    PUT_WITH, FullPutWith => PutReply {
-        /// The put.
-        put: Put,
-        /// How long the value lives.
-        lifetime: Lifetime,
-        /// Write only if the visible values have this [tag](crate::tag_of).
-        if_tag: Option<Digest>,
-        /// `None` if the write means the same whenever it arrives.
-        times: Option<AttemptTimes> = None,
-    }
-}
-
-impl FullPutWith {
-    /// Creates the request.
-    pub fn new(PutWith { put, lifetime, if_tag }: PutWith, times: Option<AttemptTimes>) -> Self {
-        FullPutWith { put, lifetime, if_tag, times }
-    }
-}
-
-message! {
-    /// A [`Touch`](crate::Touch) with a further field, which older nodes skip.
-    TOUCH, FullTouch => FullGetReply {
-        /// The read.
-        get: Get,
-        /// How long the versions live at least.
-        lifetime: Lifetime,
-        /// See [`Put::w`].
-        w: Option<u8>,
-        /// See [`AttemptTimes::deadline_ms`].
-        deadline_ms: Option<u64> = None,
-    }
-}
-
-impl FullTouch {
-    /// Creates the request, with the bucket's `w` and no deadline.
-    pub fn new(get: Get, lifetime: Lifetime) -> FullTouch {
-        FullTouch { get, lifetime, w: None, deadline_ms: None }
     }
 }
 

@@ -154,7 +154,7 @@ impl BucketChange {
     }
 
     /// The change that drops a bucket in a cluster with `n` replicas: it sets the defaults of all
-    /// properties but `conflict`. To older versions it is an ordinary change.
+    /// properties but `conflict`.
     pub fn dropping(bucket: impl Into<String>, n: u8) -> BucketChange {
         let default = BucketProperties::default();
         BucketChange {

@@ -4,7 +4,7 @@ use crate::array::message;
 
 message! {
     /// Has a node rewrite its files without deleted and overwritten values, or asks how far it has
-    /// come. Nodes before 0.1.6 refuse it.
+    /// come.
     #[derive(Default)]
     COMPACT, Compact => CompactReply {
         /// The number from an earlier reply. `None`, or a number from before a restart, requests a

@@ -5,8 +5,7 @@ use dynkv_ring::NodeId;
 use dynkv_vclock::{CausalContext, HybridTime};
 
 use crate::{
-    Actor, Blob, Digest, PutLookupReply, PutOutcome, ReplicaGet, ReplicaGetReply, ReplicaPut,
-    ReplicaPutReply, Stamp, array::message,
+    Actor, Digest, ReplicaGet, ReplicaGetReply, ReplicaPut, ReplicaPutReply, array::message,
 };
 
 /// One try of a leader to write a key. Its time becomes the timestamp of the new version.
@@ -79,55 +78,5 @@ impl PromisedPut {
         seen: Option<CausalContext<Actor>>,
     ) -> PromisedPut {
         PromisedPut { put, ballot, written, seen }
-    }
-}
-
-message! {
-    /// A [`ReplicaPut`] with further fields, which older nodes skip.
-    REPLICA_PUT, FullReplicaPut => ReplicaPutReply {
-        /// See [`ReplicaPut::bucket`].
-        bucket: String,
-        /// See [`ReplicaPut::key`].
-        key: Blob,
-        /// See [`ReplicaPut::stamp`].
-        stamp: Stamp,
-        /// See [`ReplicaPut::durable`].
-        durable: bool,
-        /// See [`ReplicaPut::hint_for`].
-        hint_for: Option<NodeId> = None,
-        /// Whether this is a conditional write of a leader that knows no promises yet. A replica
-        /// that has given a promise answers with the epoch [`PromisedPut::OVERTAKEN`].
-        is_unpromised: bool = false,
-    }
-}
-
-impl FullReplicaPut {
-    /// The request for a conditional write without promises.
-    pub fn unpromised(ReplicaPut { bucket, key, stamp, durable, hint_for }: ReplicaPut) -> Self {
-        FullReplicaPut { bucket, key, stamp, durable, hint_for, is_unpromised: true }
-    }
-}
-
-message! {
-    /// A [`PutLookupReply`] with further fields, which older nodes skip.
-    PUT_LOOKUP_REPLY, FullPutLookupReply {
-        /// What became of the put at this node.
-        outcome: PutOutcome,
-        /// The actor in the dot of the put's version, if the put was applied.
-        actor: Actor,
-        /// The counter in that dot.
-        counter: u64,
-        /// The stamp under which the state was read from storage.
-        stamp: Stamp,
-        /// The nodes to which this one has forwarded a conditional put. `None` if it cannot say.
-        forwarded_to: Option<Vec<NodeId>> = None,
-        /// Whether the node knows that the put has won against all other conditional writes.
-        has_won: bool = false,
-    }
-}
-
-impl From<PutLookupReply> for FullPutLookupReply {
-    fn from(PutLookupReply { outcome, actor, counter, stamp }: PutLookupReply) -> Self {
-        FullPutLookupReply { outcome, actor, counter, stamp, forwarded_to: None, has_won: false }
     }
 }

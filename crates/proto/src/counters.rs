@@ -1,15 +1,16 @@
-//! The messages of [`Feature::Counters`](crate::Feature::Counters): touches, and changes of maps
-//! with a lifetime or without an id.
+//! The messages of touches, and of changes of maps.
 
 use crate::{
-    ChangeMap, Delivery, Digest, FullGetReply, Get, Lifetime, PutReply, Unread, array::message,
+    ChangeMap, Delivery, Digest, Get, GetReply, Lifetime, PutReply, Unread, array::message,
 };
 
 /// The field of a key that is just one counter.
 pub const COUNTER_FIELD: &str = dynkv_state::COUNTER_FIELD;
 
 message! {
-    /// A [`ChangeMap`] with further options. Body: that of `ChangeMap`.
+    /// Changes a map. Every attempt writes the same bytes, at any coordinator.
+    ///
+    /// Body: [`Replaced`](crate::Replaced), or nothing if all of `covered` is replaced.
     EDIT_MAP, EditMap => EditMapReply {
         /// The change. Its `covered` is the whole context of the read.
         change: ChangeMap,
@@ -21,23 +22,23 @@ message! {
         is_window: bool,
         /// Whether the lifetime ranks like that of the bucket, in a map with one life.
         is_default: bool = false,
-        /// The tag that the coordinator's copy must have. It needs the feature `one_life`.
+        /// The tag that the coordinator's copy must have.
         expected_tag: Option<Digest> = None,
         /// Whether the change must follow all writes that its coordinator has, and is otherwise
-        /// refused. Nodes before 0.1.7 ignore it.
+        /// refused.
         is_ordered: bool = false,
-        /// Whether a change that clears a map continues its life. Nodes before 0.1.7 end the life.
+        /// Whether a change that clears a map continues its life.
         is_rewrite: bool = false,
-        /// The rule of either kind for writes that it has not read. Nodes before 0.1.8 ignore it.
+        /// The rule of either kind for writes that it has not read.
         unread: Option<Unread> = None,
         /// The time of the cluster before which the client neither repeats this attempt nor gives
-        /// it up. Nodes before 0.1.8 ignore it.
+        /// it up.
         late_from_ms: Option<u64> = None,
     }
 }
 
 impl EditMap {
-    /// Creates the request with the options that a [`ChangeMap`] stands for.
+    /// Creates the request with an id, and with the lifetime of the bucket.
     pub fn new(change: ChangeMap) -> EditMap {
         EditMap {
             change,
@@ -73,19 +74,14 @@ impl EditMapReply {
 
 message! {
     /// A [`Get`] that also prolongs the versions that expire.
-    TOUCH, Touch => FullGetReply {
+    exhaustive TOUCH, Touch => GetReply {
         /// The read.
         get: Get,
         /// How long the versions live at least.
         lifetime: Lifetime,
         /// See [`Put::w`](crate::Put::w).
         w: Option<u8>,
-    }
-}
-
-impl Touch {
-    /// Creates the request, with the bucket's `w`.
-    pub fn new(get: Get, lifetime: Lifetime) -> Touch {
-        Touch { get, lifetime, w: None }
+        /// See [`AttemptTimes::deadline_ms`](crate::AttemptTimes::deadline_ms).
+        deadline_ms: Option<u64> = None,
     }
 }

@@ -1,13 +1,8 @@
-//! The messages of [`Feature::Data`](crate::Feature::Data): expiry, conditions and maps.
-//!
-//! Requests have kinds of their own, because an older node would skip new fields and acknowledge a
-//! write that it has half understood.
-
-use dynkv_ring::NodeId;
+//! The messages of expiry, conditions and maps.
 
 use crate::{
-    Blob, ChangeId, Digest, Element, GcDrop, GcDropReply, Hops, Lifetime, Marks, Put, PutReply,
-    TraceStep, VersionHeader, array::message,
+    AttemptTimes, Blob, ChangeId, Digest, Element, Hops, Lifetime, Put, PutReply,
+    array::{array, message},
 };
 
 message! {
@@ -19,46 +14,21 @@ message! {
         lifetime: Lifetime,
         /// Write only if the visible values have this [tag](crate::tag_of).
         if_tag: Option<Digest>,
+        /// `None` if the write means the same whenever it arrives.
+        times: Option<AttemptTimes> = None,
     }
 }
 
-message! {
-    /// A [`GetReply`](crate::GetReply) with further fields, which older clients skip.
-    exhaustive GET_REPLY, FullGetReply {
-        /// A context token. It also covers tombstones and expired values.
-        context: Blob,
-        /// The visible versions, without their expiry.
-        versions: Vec<VersionHeader>,
-        /// The number of replicas that answered.
-        replicas: u8,
-        /// The number of home replicas among them.
-        homes: u8,
-        /// The digest of the responder's membership history.
-        view: Digest,
-        /// The node that coordinated the request, if it was forwarded.
-        coordinator: Option<NodeId> = None,
-        /// The steps of the request, if it asked for them.
-        trace: Vec<TraceStep> = Vec::new(),
-        /// Whether there is a value, and a delete that its writer had not seen.
-        concurrent_delete: bool = false,
-        /// If any version expires: the time of the cluster, and the expiry of each version, in
-        /// milliseconds since 1970.
-        expiry: Option<(u64, Vec<Option<u64>>)> = None,
-    }
-}
-
-message! {
-    /// Changes a map. Every attempt writes the same bytes, at any coordinator.
-    ///
-    /// Body: [`Replaced`](crate::Replaced), or nothing if all of `covered` is replaced.
-    exhaustive CHANGE_MAP, ChangeMap => PutReply {
+array! {
+    /// The part that an [`EditMap`](crate::EditMap) and a [`Restore`](crate::Restore) share.
+    exhaustive pub ChangeMap {
         /// The bucket.
         bucket: String,
         /// The key.
         key: Blob,
         /// The id of the change.
         id: ChangeId,
-        /// A context token of the elements to remove; see [`MapRead::covering`](crate::MapRead::covering).
+        /// A context token of the elements that the change may remove.
         covered: Blob,
         /// The elements to add.
         elements: Vec<Element>,
@@ -84,16 +54,8 @@ message! {
 }
 
 message! {
-    /// The time of the cluster, or the floor of the partition if that is later.
-    exhaustive CLOCK_REPLY, ClockReply {
-        /// Milliseconds since 1970.
-        now_ms: u64,
-    }
-}
-
-message! {
-    /// A [`ClockReply`] with further fields, which older clients skip.
-    CLOCK_REPLY, FullClockReply {
+    /// The time of the cluster.
+    CLOCK_REPLY, ClockReply {
         /// A time that the id of a change may have, in milliseconds since 1970.
         now_ms: u64,
         /// A time that has certainly passed. `None` if the node does not know the time.
@@ -105,37 +67,9 @@ message! {
     }
 }
 
-impl FullClockReply {
+impl ClockReply {
     /// The reply of a node that does not know the time.
-    pub fn new(now_ms: u64) -> FullClockReply {
-        FullClockReply { now_ms, passed_ms: None, is_for_all: false, agreed_ms: None }
-    }
-}
-
-message! {
-    /// Like [`GcMarks`](crate::GcMarks), and asks for the member's clock.
-    exhaustive GC_CLOCK, GcClock => GcClockReply {
-        /// The partition.
-        partition: u32,
-    }
-}
-
-message! {
-    /// The member's marks and clock.
-    exhaustive GC_CLOCK_REPLY, GcClockReply {
-        /// The marks.
-        marks: Marks,
-        /// Its own clock: milliseconds since 1970.
-        wall_ms: u64,
-    }
-}
-
-message! {
-    /// Like [`GcDrop`], and also removes expired values and the ids of old changes.
-    exhaustive GC_DROP_BEFORE, GcDropBefore => GcDropReply {
-        /// The round and its keys.
-        drop: GcDrop,
-        /// A time that has passed on the clocks of all members.
-        cutoff_ms: u64,
+    pub fn new(now_ms: u64) -> ClockReply {
+        ClockReply { now_ms, passed_ms: None, is_for_all: false, agreed_ms: None }
     }
 }

@@ -5,7 +5,7 @@ use dynkv_ring::NodeId;
 use crate::array::{array, message};
 
 message! {
-    /// Asks a node what it keeps because members are absent. Nodes before 0.1.3 refuse it.
+    /// Asks a node what it keeps because members are absent.
     #[derive(Default)]
     DISK_USE, DiskUse => DiskUseReply {
         /// Unused.
@@ -32,7 +32,7 @@ message! {
         /// By how many bytes a second the data has grown in the last minutes, or since a member is
         /// absent. `None` until the node has measured that.
         growth_bytes_per_s: Option<u64>,
-        /// The oldest garbage whose time has come; `None` if there is none, and before 0.1.6.
+        /// The oldest garbage whose time has come; `None` if there is none.
         overdue: Option<Overdue> = None,
     }
 }

@@ -5,8 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Blob, array::message};
 
 message! {
-    /// Tells a node of the beginning or the end of an emptying, or asks whether it may go on. Nodes
-    /// before 0.1.7 refuse it.
+    /// Tells a node of the beginning or the end of an emptying, or asks whether it may go on.
     TRACK_EMPTYING, TrackEmptying => TrackEmptyingReply {
         /// The step that the run has reached.
         step: EmptyingStep,

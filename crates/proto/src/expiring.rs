@@ -18,7 +18,7 @@ array! {
 }
 
 message! {
-    /// Asks a node for the credentials in use that end soon. Nodes before 0.1.5 refuse it.
+    /// Asks a node for the credentials in use that end soon.
     #[derive(Default)]
     EXPIRING, Expiring => ExpiringReply {
         /// Those that callers of the sender use. The node adds them to its own for 30 s.

@@ -1,4 +1,4 @@
-//! Messages that take snapshots and stores off a node. Nodes before 0.1.3 refuse all of them.
+//! Messages that take snapshots and stores off a node.
 //!
 //! A *name* is that of a snapshot, or that of the folder of a store that was set aside. Only the
 //! name of a store contains a dot.

@@ -5,7 +5,7 @@
 use dynkv_ring::{FoundingId, Member, PartitionCount};
 
 use crate::{
-    Blob, Digest, FeatureSet, NodeInfo, Round,
+    Blob, Digest, Level, NodeInfo, Round,
     array::{array, message},
 };
 
@@ -63,8 +63,8 @@ message! {
         promised: Round,
         /// The node, with its disk.
         node: NodeInfo,
-        /// The features that the node knows.
-        features: FeatureSet,
+        /// The highest level that the node knows.
+        level: Level,
         /// The node's seeds, and the participants of the attempt that it has accepted last.
         participants: Vec<NodeInfo>,
     }

@@ -21,25 +21,9 @@ array! {
     }
 }
 
-message! {
-    /// Asks a member for its marks of a partition, before a round.
-    exhaustive GC_MARKS, GcMarks => GcMarksReply {
-        /// The partition.
-        partition: u32,
-    }
-}
-
-message! {
-    /// The member's marks.
-    exhaustive GC_MARKS_REPLY, GcMarksReply {
-        /// The marks.
-        marks: Marks,
-    }
-}
-
-message! {
+array! {
     /// Phase 1 of a round: asks a member to promise the round and to agree to it.
-    exhaustive GC_PREPARE, GcPrepare => GcPrepareReply {
+    exhaustive pub GcPrepare {
         /// The partition.
         partition: u32,
         /// The round.
@@ -54,18 +38,9 @@ message! {
     }
 }
 
-message! {
-    /// The member has promised the round and agreed to it, on disk.
-    exhaustive GC_PREPARE_REPLY, GcPrepareReply {
-        /// The positions in the request of keys for which the member holds anything but the given
-        /// state.
-        differing: Vec<u32>,
-    }
-}
-
-message! {
+array! {
     /// Phase 2 of a round: all members have agreed, so the round is decided.
-    exhaustive GC_DECIDE, GcDecide => GcDecideReply {
+    exhaustive pub GcDecide {
         /// The partition.
         partition: u32,
         /// The round.
@@ -75,17 +50,9 @@ message! {
     }
 }
 
-message! {
-    /// The member has recorded the decision on disk.
-    exhaustive GC_DECIDE_REPLY, GcDecideReply {
-        /// Unused.
-        reserved: u8,
-    }
-}
-
-message! {
+array! {
     /// Phase 3 of a round: all members have recorded the decision, so the keys can be collected.
-    exhaustive GC_DROP, GcDrop => GcDropReply {
+    exhaustive pub GcDrop {
         /// The partition.
         partition: u32,
         /// The round.

@@ -79,7 +79,7 @@ impl Warning {
 }
 
 message! {
-    /// Asks a node for the problems that it knows of. Nodes before 0.1.2 refuse it.
+    /// Asks a node for the problems that it knows of.
     exhaustive HEALTH, Health => HealthReply {
         /// Unused.
         reserved: u8,

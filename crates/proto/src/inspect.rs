@@ -150,7 +150,7 @@ message! {
 }
 
 message! {
-    /// Asks a node for a page of its records in one partition. Nodes before 0.1.7 refuse it.
+    /// Asks a node for a page of its records in one partition.
     #[derive(Default)]
     INSPECT_PARTITION, InspectPartition => InspectPartitionReply {
         /// The partition.
@@ -259,32 +259,6 @@ message! {
         damaged: Vec<String>,
         /// The incarnation that the node's process uses now, which shows the versions that it has
         /// written; 0 if the node does not tell it.
-        incarnation: u64 = 0,
-    }
-}
-
-message! {
-    /// The same bytes as [`InspectKey`], from a client that reads all fields of the reply.
-    exhaustive INSPECT_KEY, FullInspectKey => FullInspectKeyReply {
-        /// The bucket.
-        bucket: String,
-        /// The key.
-        key: Blob,
-    }
-}
-
-message! {
-    /// An [`InspectKeyReply`] with a further field, which older clients skip.
-    exhaustive INSPECT_KEY_REPLY, FullInspectKeyReply {
-        /// See [`InspectKeyReply::node`].
-        node: NodeId,
-        /// See [`InspectKeyReply::home`].
-        home: bool,
-        /// See [`InspectKeyReply::states`].
-        states: Vec<StoredState>,
-        /// See [`InspectKeyReply::damaged`].
-        damaged: Vec<String>,
-        /// See [`InspectKeyReply::incarnation`].
         incarnation: u64 = 0,
         /// The versions that expire, or are elements of a map.
         details: Vec<VersionDetails> = Vec::new(),

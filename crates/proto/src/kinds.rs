@@ -1,4 +1,5 @@
-//! The kinds of messages on the wire. A number is never reused.
+//! The kinds of messages on the wire. A number is never reused, so 31, 120 to 122 and 124 to 126
+//! stay free.
 //!
 //! The kind of a reply is that of its request with the top bit set. A
 //! [`Failure`](crate::Failure) can answer any request. Kinds below 100 are requests of clients, the
@@ -35,7 +36,6 @@ pub const SNAPSHOTS: u16 = 26;
 pub const REDUNDANCY: u16 = 27;
 pub const RESTORE: u16 = 28;
 pub const PUT_WITH: u16 = 30;
-pub const CHANGE_MAP: u16 = 31;
 pub const CLOCK: u16 = 32;
 pub const LIST_ALL: u16 = 33;
 pub const EDIT_MAP: u16 = 34;
@@ -76,13 +76,7 @@ pub const FOUNDING_PREPARE: u16 = 110;
 pub const FOUNDING_ACCEPT: u16 = 111;
 pub const FOUNDING_TELL: u16 = 112;
 pub const FIND_REPETITION: u16 = 113;
-pub const GC_PREPARE: u16 = 120;
-pub const GC_DECIDE: u16 = 121;
-pub const GC_DROP: u16 = 122;
 pub const ADMIT: u16 = 123;
-pub const GC_MARKS: u16 = 124;
-pub const GC_CLOCK: u16 = 125;
-pub const GC_DROP_BEFORE: u16 = 126;
 pub const RECONFIG_PREPARE: u16 = 130;
 pub const RECONFIG_ACCEPT: u16 = 131;
 pub const RECONFIG_JOIN: u16 = 132;
@@ -164,12 +158,9 @@ pub const FOUNDING_PREPARE_REPLY: u16 = REPLY | FOUNDING_PREPARE;
 pub const FOUNDING_ACCEPT_REPLY: u16 = REPLY | FOUNDING_ACCEPT;
 pub const FOUNDING_TELL_REPLY: u16 = REPLY | FOUNDING_TELL;
 pub const FIND_REPETITION_REPLY: u16 = REPLY | FIND_REPETITION;
-pub const GC_PREPARE_REPLY: u16 = REPLY | GC_PREPARE;
-pub const GC_DECIDE_REPLY: u16 = REPLY | GC_DECIDE;
-pub const GC_DROP_REPLY: u16 = REPLY | GC_DROP;
+/// Answers [`GC_DROP_BATCH`].
+pub const GC_DROP_REPLY: u16 = REPLY | 122;
 pub const ADMIT_REPLY: u16 = REPLY | ADMIT;
-pub const GC_MARKS_REPLY: u16 = REPLY | GC_MARKS;
-pub const GC_CLOCK_REPLY: u16 = REPLY | GC_CLOCK;
 pub const GC_ASK_BATCH_REPLY: u16 = REPLY | GC_ASK_BATCH;
 pub const GC_OFFER_REPLY: u16 = REPLY | GC_OFFER;
 pub const GC_VOTES_REPLY: u16 = REPLY | GC_PREPARE_BATCH;
@@ -184,6 +175,3 @@ pub const ROLL_CALL_REPLY: u16 = REPLY | ROLL_CALL;
 pub const KEEPER_LIST_REPLY: u16 = REPLY | KEEPER_LIST;
 pub const GC_ASK_KEEPER_REPLY: u16 = REPLY | GC_ASK_KEEPER;
 pub const FAILURE: u16 = 0xffff;
-
-#[doc(hidden)]
-pub use crate::compat::old_kinds::*;

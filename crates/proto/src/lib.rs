@@ -32,8 +32,8 @@
 //! - A message can get new fields at its end. Each needs a default, for peers that do not send it.
 //!   Peers that do not know the field skip it.
 //! - A node answers an unknown kind of message with [`FailureCode::UnknownKind`].
-//! - If all members must know a change before any of them uses it, the change is a [`Feature`]. It
-//!   has no effect until an operator enables it.
+//! - If all members must know a change before any of them uses it, the change belongs to a new
+//!   [`Level`]. It has no effect until an operator enables that level's [`Feature`].
 //! - Any other change needs a new [`ALPN`].
 //!
 //! # What this crate does not do
@@ -46,7 +46,6 @@ mod attempt;
 mod backup;
 mod bucket;
 mod compact;
-mod compat;
 mod condition;
 mod context;
 mod copy;
@@ -58,7 +57,6 @@ mod emptying;
 mod expiring;
 mod expiry;
 mod failure;
-mod feature;
 mod fetch;
 mod founding;
 mod frame;
@@ -72,6 +70,7 @@ mod ids;
 mod inspect;
 mod keepers;
 pub mod kinds;
+mod level;
 mod list_all;
 mod list_many;
 mod load;
@@ -83,6 +82,7 @@ mod purpose;
 mod reconfig;
 mod recovery;
 mod regions;
+mod release;
 mod removals;
 mod replaced;
 mod replicas;
@@ -95,7 +95,7 @@ mod transfers;
 mod trees;
 mod watch;
 
-pub use attempt::{AttemptTimes, FindRepetition, FindRepetitionReply, FullPutWith, FullTouch};
+pub use attempt::{AttemptTimes, FindRepetition, FindRepetitionReply};
 pub use backup::{
     CreateSnapshot, CreateSnapshotReply, Freeze, FreezeReply, ListBuckets, ListBucketsReply,
     SnapshotInfo, Snapshots, SnapshotsReply,
@@ -105,18 +105,11 @@ pub use bucket::{
     KEY_BYTES_MAX, VALUE_BYTES_MAX, check_bucket_name,
 };
 pub use compact::{Compact, CompactReply};
-#[doc(hidden)]
-pub use compat::*;
-pub use condition::{
-    Ballot, FullPutLookupReply, FullReplicaPut, Promise, PromiseReply, PromisedPut,
-};
+pub use condition::{Ballot, Promise, PromiseReply, PromisedPut};
 pub use context::{CONTEXT_BYTES_MAX, ContextError, ContextToken};
 pub use copy::{CopyRecords, CopyRecordsReply, put_copied, take_copied};
 pub use counters::{COUNTER_FIELD, EditMap, EditMapReply, Touch};
-pub use data::{
-    ChangeMap, Clock, ClockReply, FullClockReply, FullGetReply, GcClock, GcClockReply,
-    GcDropBefore, PutWith,
-};
+pub use data::{ChangeMap, Clock, ClockReply, PutWith};
 pub use delete_wins::{BUCKET_DELETE_WINS_KIND, BucketDeleteWins};
 pub use disk_use::{DiskUse, DiskUseReply, Overdue, OverdueCause};
 pub use dynkv_partition::{Marks, Round};
@@ -130,10 +123,6 @@ pub use emptying::{EmptyingStep, TrackEmptying, TrackEmptyingReply};
 pub use expiring::{Expiring, ExpiringCredential, ExpiringReply};
 pub use expiry::{BUCKET_TTL_KIND, BucketTtl, Lifetime, LifetimeError, TTL_MS_MAX};
 pub use failure::{Failure, FailureCode, Outcome};
-pub use feature::{
-    FEATURE_CHANGE_KIND, Feature, FeatureChange, FeatureDisabled, FeatureSet, Features,
-    UnknownFeature,
-};
 pub use fetch::{
     BeginFetch, BeginFetchReply, DeleteSnapshot, DeleteSnapshotReply, EndFetch, FetchEntry,
     FetchPiece, FetchPieceReply, FileSum, NoteBackup, NotedReply, PIECE_BYTES, StoreAside,
@@ -144,10 +133,7 @@ pub use founding::{
     FoundingPrepareReply, FoundingTell, FoundingTellReply,
 };
 pub use frame::{FRAME_PREFIX_BYTES, Frame, HEADER_BYTES_MAX, Message, Request};
-pub use gc::{
-    Admit, AdmitReply, GcDecide, GcDecideReply, GcDrop, GcDropReply, GcKey, GcMarks, GcMarksReply,
-    GcPrepare, GcPrepareReply, PartitionMarks,
-};
+pub use gc::{Admit, AdmitReply, GcDecide, GcDrop, GcDropReply, GcKey, GcPrepare, PartitionMarks};
 pub use gc_batch::{
     GcAskBatch, GcAskBatchReply, GcDecideBatch, GcDropBatch, GcOffer, GcOfferReply, GcPrepareBatch,
     GcVotesReply,
@@ -160,14 +146,15 @@ pub use holdings::{
 };
 pub use ids::{Stamp, TreePosition};
 pub use inspect::{
-    Diff, DiffKey, DiffReply, DiffSide, FullInspectKey, FullInspectKeyReply, InspectKey,
-    InspectKeyReply, InspectPartition, InspectPartitionReply, Relation, StoredKey, StoredState,
-    StoredVersion, TreeStatus, Trees, TreesReply, VersionDetails,
+    Diff, DiffKey, DiffReply, DiffSide, InspectKey, InspectKeyReply, InspectPartition,
+    InspectPartitionReply, Relation, StoredKey, StoredState, StoredVersion, TreeStatus, Trees,
+    TreesReply, VersionDetails,
 };
 pub use keepers::{
     Enrol, EnrolReply, GcAskKeeper, GcAskKeeperReply, KEEPERS_LIMIT_KIND, KeeperList,
     KeeperListReply, RollCall, RollCallReply, are_keepers_limited,
 };
+pub use level::{BelowFloor, FEATURE_CHANGE_KIND, Feature, Features, Level, UnknownFeature};
 pub use list_all::ListAll;
 pub use list_many::{ListMany, ListManyReply, ReplicaListMany, ReplicaListManyReply};
 pub use load::{BucketLoad, BucketLoadReply, BucketRequests, KeyLoad, KeyLoadReply, KeyRequests};
@@ -194,8 +181,9 @@ pub use regions::{
     BUCKET_QUORUM_KIND, BucketQuorum, Quorum, REGIONS_READY_KIND, Scope, Scoped, StrictnessLost,
     are_regions_ready, has_n_changed,
 };
+pub use release::TooOld;
 pub use removals::{Removals, SAVE_STRANDED, Split};
-pub use replaced::{ReplacedState, ReplacingPut};
+pub use replaced::ReplacedState;
 pub use replicas::{
     Fate, lacks_majority, majority, most_replicas, quorum_hosts, regions_without_copy,
     waits_for_disks,

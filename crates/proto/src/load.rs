@@ -9,7 +9,7 @@ use crate::{
 };
 
 message! {
-    /// Asks a node for the recent requests of each bucket. Nodes before 0.1.3 refuse it.
+    /// Asks a node for the recent requests of each bucket.
     #[derive(Default)]
     BUCKET_LOAD, BucketLoad => BucketLoadReply {
         /// Unused.
@@ -47,7 +47,7 @@ array! {
 }
 
 message! {
-    /// Asks a node for its hottest and largest keys. Nodes before 0.1.3 refuse it.
+    /// Asks a node for its hottest and largest keys.
     #[derive(Default)]
     KEY_LOAD, KeyLoad => KeyLoadReply {
         /// The buckets, each of which the sender must have the right to read. Empty for all buckets

@@ -8,7 +8,7 @@ use dynkv_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Actor, Blob, Digest, FeatureSet, PutId, Stamp, TraceStep, VersionHeader,
+    Actor, Blob, Digest, Level, PutId, ReplacedState, Stamp, TraceStep, VersionHeader,
     array::{array, message},
 };
 
@@ -43,9 +43,9 @@ message! {
 message! {
     /// The versions of a key. Body: their values, in the same order.
     exhaustive GET_REPLY, GetReply {
-        /// A context token for the next put. It covers everything that was read, also tombstones.
+        /// A context token for the next put. It also covers tombstones and expired values.
         context: Blob,
-        /// The visible versions, without tombstones.
+        /// The visible versions, without their expiry.
         versions: Vec<VersionHeader>,
         /// The number of replicas that answered.
         replicas: u8,
@@ -58,6 +58,11 @@ message! {
         coordinator: Option<NodeId> = None,
         /// The steps of the request, if it asked for them.
         trace: Vec<TraceStep> = Vec::new(),
+        /// Whether there is a value, and a delete that its writer had not seen.
+        concurrent_delete: bool = false,
+        /// If any version expires: the time of the cluster, and the expiry of each version, in
+        /// milliseconds since 1970.
+        expiry: Option<(u64, Vec<Option<u64>>)> = None,
     }
 }
 
@@ -240,9 +245,9 @@ array! {
         version: String = String::new(),
         /// The load that it last announced.
         load: Option<NodeLoad> = None,
-        /// The features that it last announced; `None` if it has announced none since the
+        /// The level that it last announced; `None` if it has announced none since the
         /// responder's start.
-        features: Option<FeatureSet> = None,
+        level: Option<Level> = None,
         /// Whether its certificate has expired, so that no connection to it can be made.
         certificate_expired: bool = false,
     }
@@ -282,8 +287,8 @@ message! {
         oldest_hint_s: Option<u64> = None,
         /// Why garbage collection is paused, or empty. It pauses while a member is out of reach.
         gc_paused: String = String::new(),
-        /// The protocol features that the node knows.
-        features: FeatureSet = FeatureSet::default(),
+        /// The highest level that the node knows.
+        level: Level = Level::default(),
         /// Why the node's disk refuses some or all writes, or empty.
         disk_problem: String = String::new(),
         /// Bytes of the current records and hints. The rest of `disk_bytes` are journals and old
@@ -315,16 +320,15 @@ message! {
 }
 
 message! {
-    /// Proposes changes of the membership history: a founding, members, bucket properties or
-    /// features.
+    /// Proposes changes of the membership history: members, bucket properties or features.
     exhaustive PROPOSE, Propose => ProposeReply {
         /// The change as an entry (`dynkv_ring::Entry::to_bytes`). The node that accepts it
         /// replaces its time and issuer.
         entry: Blob,
-        /// The addresses of founding or joining members.
+        /// The addresses of joining members.
         nodes: Vec<NodeInfo>,
-        /// Further changes, in order and encoded like `entry`: of members, or features that a
-        /// founding enables. All changes take effect together, or none.
+        /// Further changes of members, in order and encoded like `entry`. All changes take effect
+        /// together, or none.
         more: Vec<Blob> = Vec::new(),
         /// The digest of the history for which the changes were planned. A node with another
         /// history refuses them. `None` for no condition.
@@ -393,6 +397,12 @@ message! {
         /// The home replica for which this node keeps the state as a hint. `None` if this node is
         /// a home replica itself.
         hint_for: Option<NodeId> = None,
+        /// Whether this is a conditional write of a leader that has asked for no promises. Only a
+        /// node below [`Level::FLOOR`] sets it. The replica then answers with the epoch
+        /// [`PromisedPut::OVERTAKEN`](crate::PromisedPut::OVERTAKEN).
+        is_unpromised: bool = false,
+        /// What the state has replaced on the sender.
+        replaced: Option<ReplacedState> = None,
     }
 }
 
@@ -489,6 +499,10 @@ message! {
         counter: u64,
         /// The stamp under which the state was read from storage.
         stamp: Stamp,
+        /// The nodes to which this one has forwarded a conditional put. `None` if it cannot say.
+        forwarded_to: Option<Vec<NodeId>> = None,
+        /// Whether the node knows that the put has won against all other conditional writes.
+        has_won: bool = false,
     }
 }
 
@@ -534,7 +548,7 @@ array! {
         version: String,
         /// Its load.
         load: NodeLoad,
-        /// The protocol features that it knows.
-        features: FeatureSet = FeatureSet::default(),
+        /// The highest level that it knows.
+        level: Level = Level::default(),
     }
 }

@@ -10,7 +10,7 @@ use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 pub struct PackedHistory(pub Bytes);
 
 impl PackedHistory {
-    /// The body of a [`View`](crate::View) whose sender can unpack. Nodes before 0.1.6 ignore it.
+    /// The body of a [`View`](crate::View) whose sender can unpack.
     pub const ACCEPTED: Bytes = Bytes::from_static(&[1]);
 
     /// The limit of an unpacked history, which is that of a frame.

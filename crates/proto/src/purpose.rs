@@ -4,8 +4,7 @@ use bytes::Bytes;
 
 use crate::kinds::{GET, LIST, LIST_MANY, TOUCH};
 
-/// The body of a get, a touch or a listing. Nodes before 0.1.5 ignore it, so the quorums of the
-/// request must also be safe without it.
+/// The body of a get, a touch or a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReadPurpose {

@@ -68,7 +68,7 @@ pub struct Past {
 
 impl Past {
     /// Whether both may describe one restore: they have the same generation and backup, and no
-    /// node was restored once for each. Version 0.1.3 recorded only the generation.
+    /// node was restored once for each. A stored history may have only the generation.
     pub fn agrees_with(&self, other: &Past) -> bool {
         let is_same = |(node, own)| other.nonces.get(node).is_none_or(|theirs| theirs == own);
         self.generation == other.generation
@@ -164,9 +164,8 @@ impl Recoveries {
 message! {
     /// Asks a node whether any data that it knows of lacks copies.
     exhaustive REDUNDANCY, Redundancy => RedundancyReply {
-        /// Only from nodes: the id of the sender's refill. The receiver sends the other replicas
-        /// what they lack, once for each id, because the lost disk may have had the second copy.
-        spread_for: Option<u64>,
+        /// Unused.
+        reserved: (),
     }
 }
 

@@ -26,7 +26,7 @@ pub fn are_regions_ready(membership: &Membership) -> bool {
 }
 
 /// Whether n has ever changed. A partition may then have another number of replicas than the ring
-/// says, and clients before 0.1.4 have the wrong ring.
+/// says.
 pub fn has_n_changed(membership: &Membership) -> bool {
     let mut layouts = membership.other_entries().iter().filter_map(|it| Layout::of(it.change()));
     layouts.any(|layout| matches!(layout, Layout::Replicas(_)))
@@ -134,7 +134,8 @@ impl Scope {
     }
 
     /// Whether a request of this kind needs a scope once [n has changed](has_n_changed). Watches
-    /// and exports begin with these kinds, and those of older clients would count wrongly.
+    /// and exports begin with these kinds, and a client that has missed the change would count
+    /// wrongly.
     pub const fn is_required(kind: u16) -> bool {
         use kinds::*;
         matches!(kind, LIST | LIST_ALL | LIST_MANY | LIST_BUCKETS | WATCH_START | WATCH_POLL)

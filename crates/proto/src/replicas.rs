@@ -6,7 +6,7 @@ pub use dynkv_quorum::majority;
 use dynkv_quorum::{Groups, Hosts};
 use dynkv_ring::{Membership, NodeId, PartitionId, Regions};
 
-use crate::{Buckets, Feature, Features, Holder, Quorum, Recoveries};
+use crate::{Buckets, Holder, Quorum, Recoveries};
 
 /// What has become of the disk of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,15 +89,12 @@ pub fn most_replicas(membership: &Membership) -> usize {
     membership.members().len().min(membership.replicas().into())
 }
 
-/// The nodes that count as one in a quorum. With fewer hosts than replicas, or without the feature
-/// `resilience`, each node counts by itself.
-pub fn quorum_hosts(membership: &Membership, features: &Features) -> Hosts<NodeId> {
+/// The nodes that count as one in a quorum. With fewer hosts than replicas, each node counts by
+/// itself.
+pub fn quorum_hosts(membership: &Membership) -> Hosts<NodeId> {
     let are_enough = membership.ring().member_spread().hosts >= membership.replicas().into();
     let hosts = membership.members().filter_map(|it| Some((it.member.id, it.member.host_name()?)));
-    match are_enough && features.is_enabled(Feature::Resilience) {
-        true => Hosts::new(hosts),
-        false => Hosts::default(),
-    }
+    if are_enough { Hosts::new(hosts) } else { Hosts::default() }
 }
 
 impl Quorum {

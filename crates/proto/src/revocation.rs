@@ -11,8 +11,7 @@ use crate::frame::{from_cbor, to_cbor};
 /// The kind of the history entries that contain a [`Revocation`].
 pub const REVOCATION_CHANGE_KIND: u16 = Change::FIRST_OTHER_KIND + 5;
 
-/// A history entry that withdraws credentials for ever. It needs
-/// [`Feature::Revocation`](crate::Feature::Revocation).
+/// A history entry that withdraws credentials for ever.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

@@ -97,7 +97,7 @@ impl BucketSize {
 }
 
 message! {
-    /// Asks a node for the sizes of buckets in some partitions. Nodes before 0.1.3 refuse it.
+    /// Asks a node for the sizes of buckets in some partitions.
     #[derive(Default)]
     BUCKET_SIZES, BucketSizes => BucketSizesReply {
         /// The partitions to add up. With none, the reply only says which ones can be asked for.

@@ -117,7 +117,7 @@ message! {
 }
 
 message! {
-    /// Asks a node for its finished transfers and its pace. Nodes before 0.1.2 refuse it.
+    /// Asks a node for its finished transfers and its pace.
     exhaustive PROGRESS, Progress => ProgressReply {
         /// Unused.
         reserved: u8,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::{
-    Blob, Digest, FullGetReply,
+    Blob, Digest, GetReply,
     array::{array, message},
 };
 
@@ -92,8 +92,8 @@ message! {
         log: u64,
         /// The position of the first change that the client has not seen.
         position: u64,
-        /// Also list the live keys, from this partition and key on.
-        list_from: Option<(u32, Blob)>,
+        /// Unused.
+        reserved: (),
         /// How long the node may wait for a change, in milliseconds.
         wait_ms: u32,
     }
@@ -105,14 +105,14 @@ array! {
         /// The key.
         key: Blob,
         /// The state, as the answer to a get.
-        state: FullGetReply,
+        state: GetReply,
         /// The length of its values in the body.
         body_bytes: u32,
     }
 }
 
 message! {
-    /// Changed and listed keys. Body: their values.
+    /// Changed keys. Body: their values.
     exhaustive WATCH_POLL_REPLY, WatchPollReply {
         /// Whether the node cannot continue: its log or one of the partitions is gone.
         has_gap: bool,
@@ -120,8 +120,8 @@ message! {
         keys: Vec<WatchedKey>,
         /// The position for the next poll.
         position: u64,
-        /// Where the listing continues; `None` at its end.
-        list_from: Option<(u32, Blob)>,
+        /// Unused.
+        reserved: (),
         /// See [`WatchStartReply::is_isolated`].
         is_isolated: bool,
     }
@@ -139,8 +139,7 @@ message! {
 pub struct CursorToken {
     /// Names the bucket and the prefix.
     pub scope: u64,
-    /// How many of the logs, counted from the first, were followed since the latest reset. Clients
-    /// of 0.1.2 put a hash of the partitions of all nodes here.
+    /// How many of the logs, counted from the first, were followed since the latest reset.
     pub assignment: u64,
     /// The nodes, each with a name of its log and a position. Empty if the watch must reset.
     pub logs: Vec<(NodeId, u64, u64)>,

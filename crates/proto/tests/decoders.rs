@@ -77,7 +77,7 @@ fn decode_all(kind: u16, bytes: &Bytes) {
     one::<ReplicaListReply>(bytes);
     one::<PutLookup>(bytes);
     one::<PutLookupReply>(bytes);
-    one::<dynkv_proto::FullPutLookupReply>(bytes);
+    one::<dynkv_proto::PutLookupReply>(bytes);
     one::<dynkv_proto::Promise>(bytes);
     one::<dynkv_proto::PromiseReply>(bytes);
     one::<dynkv_proto::PromisedPut>(bytes);
@@ -126,13 +126,9 @@ fn decode_all(kind: u16, bytes: &Bytes) {
     one::<StatesReply>(bytes);
     one::<CopyRecords>(bytes);
     one::<CopyRecordsReply>(bytes);
-    one::<GcMarks>(bytes);
-    one::<GcMarksReply>(bytes);
-    one::<GcPrepare>(bytes);
-    one::<GcPrepareReply>(bytes);
-    one::<GcDecide>(bytes);
-    one::<GcDecideReply>(bytes);
-    one::<GcDrop>(bytes);
+    one::<GcPrepareBatch>(bytes);
+    one::<GcDecideBatch>(bytes);
+    one::<GcDropBatch>(bytes);
     one::<GcDropReply>(bytes);
     one::<Admit>(bytes);
     one::<AdmitReply>(bytes);
@@ -149,7 +145,7 @@ fn decode_all(kind: u16, bytes: &Bytes) {
     let _ = State::digest(bytes);
     let _ = ContextToken::decode(bytes);
     let _ = BucketChange::from_payload(bytes);
-    let _ = FeatureChange::from_payload(bytes);
+    let _ = Feature::from_payload(bytes);
     let mut stream = BytesMut::from(&bytes[..]);
     while let Ok(Some(_)) = Frame::read(&mut stream, 4096) {}
 }
@@ -234,6 +230,7 @@ fn inspected_key(context: CausalContext<Actor>) -> InspectKeyReply {
         states: vec![state(None), state(Some(node()))],
         damaged: vec!["x".into()],
         incarnation: 5,
+        details: Vec::new(),
     }
 }
 
@@ -435,10 +432,10 @@ proptest! {
             cbor(&repair_status()),
             cbor(&verify_status()),
             cbor(&transfers_reply()),
-            cbor(&gc_prepare(marks)),
-            cbor(&gc_drop(marks)),
+            cbor(&GcPrepareBatch::new(vec![gc_prepare(marks)])),
+            cbor(&GcDropBatch::new(vec![gc_drop(marks)], 1)),
             cbor(&admit_reply(marks)),
-            cbor(&GcMarksReply { marks }),
+            cbor(&GcAskBatchReply::new(vec![marks], 1, Vec::new())),
         ] {
             let mut bad = good.clone();
             let at = at.index(bad.len());
@@ -457,13 +454,13 @@ proptest! {
         differing in prop::collection::vec(any::<u32>(), 0..4),
     ) {
         let round = marks.promise;
-        check_round_trip(&GcMarks { partition: 65_535 });
-        check_round_trip(&GcMarksReply { marks });
-        check_round_trip(&gc_prepare(marks));
-        check_round_trip(&GcPrepareReply { differing });
-        check_round_trip(&GcDecide { partition: 0, round, view: Digest(disk.into()) });
-        check_round_trip(&GcDecideReply { reserved: 0 });
-        check_round_trip(&gc_drop(marks));
+        check_round_trip(&GcAskBatch::new(vec![65_535]));
+        check_round_trip(&GcAskBatchReply::new(vec![marks], epoch, Vec::new()));
+        check_round_trip(&GcPrepareBatch::new(vec![gc_prepare(marks)]));
+        check_round_trip(&GcVotesReply::new(vec![Some(differing)]));
+        let decide = GcDecide { partition: 0, round, view: Digest(disk.into()) };
+        check_round_trip(&GcDecideBatch::new(vec![decide]));
+        check_round_trip(&GcDropBatch::new(vec![gc_drop(marks)], epoch));
         check_round_trip(&GcDropReply { dropped: 2 });
         check_round_trip(&Admit { node: node(), disk });
         check_round_trip(&admit_reply(marks));
@@ -683,6 +680,8 @@ fn large_put_sends_little_more_than_three_copies() {
         stamp,
         durable: true,
         hint_for: Some(node()),
+        is_unpromised: false,
+        replaced: None,
     };
     let replica = Frame::new(&replica, state.encode());
     let acknowledged = Frame::new(&ReplicaPutReply { stamp: Stamp::default() }, Bytes::new());

@@ -12,7 +12,7 @@ use serde::de::{
 /// can still be decoded. Surplus elements from newer peers are skipped.
 ///
 /// Give each new struct `#[non_exhaustive]` and a constructor. Otherwise a further field breaks the
-/// programs that build it, and the struct needs a twin such as `FullGetReply`.
+/// programs that build it.
 ///
 /// serde's derive would write the names of the fields into every message. Tuple structs do not, but
 /// have no field names in the code, and refuse shorter arrays.

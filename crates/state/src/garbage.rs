@@ -31,8 +31,8 @@ pub struct Garbage {
 }
 
 impl Garbage {
-    /// The garbage as an index entry of 0.1.2 tells it. A pass that frees values corrects such an
-    /// entry when its first cutoff is due.
+    /// The garbage as a short entry of the index tells it. A pass that frees values corrects such
+    /// an entry when its first cutoff is due.
     #[doc(hidden)]
     pub fn coarse(self) -> Garbage {
         Garbage { freeable_ms: self.first_cutoff_ms, hollow: 0, ..self }

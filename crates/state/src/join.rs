@@ -197,7 +197,7 @@ pub(crate) fn misses_sum(
     let left = state.siblings().iter().filter(|(it, _)| it.actor.is_sum() && !covered.contains(it));
     left.filter_map(|(dot, sum)| Some((dot, sum.field()?))).any(|(dot, field)| {
         let offset = Dot::new(dot.actor.partner(), dot.counter);
-        // A client of 0.1.2 names no fields, and covers every tally that it has seen empty.
+        // A write that names no fields is meant for each sum whose offset it leaves.
         let is_meant = fields.map_or(!covered.contains(&offset), |all| all.contains(field));
         trimmed.contains(field) || is_meant && state.siblings().get(&offset).is_none()
     })

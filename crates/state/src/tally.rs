@@ -14,7 +14,8 @@ const TALLY: u64 = 1 << 62;
 /// The lowest bits of the birth number the tallies of one family.
 const INDEX_BITS: u32 = 16;
 
-/// The counter before the first unit. Clients of 0.1.2 list up to 1,000 dots of an actor as dead.
+/// The counter before the first unit. Stored contexts may list the first 1,000 dots of a tally as
+/// dead.
 pub const TALLY_START: u64 = 1024;
 
 /// The maximum number of tallies of a map. Its header then has about half a megabyte. With

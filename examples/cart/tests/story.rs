@@ -51,6 +51,8 @@ impl Node {
                         view: self.view.view,
                         coordinator: None,
                         trace: Vec::new(),
+                        concurrent_delete: false,
+                        expiry: None,
                     },
                     body.freeze(),
                 )
@@ -112,7 +114,10 @@ async fn start(conflict: Conflict) -> (Endpoint, Client, Client) {
         members: vec![Member::new(id)],
     };
     let mut history = History::new();
-    history.insert(Entry::new(1, id, Change::Create(founding)).unwrap()).unwrap();
+    let features = dynkv_client::proto::Feature::known().map(|feature| feature.to_change());
+    for (time, change) in (1..).zip([Change::Create(founding)].into_iter().chain(features)) {
+        history.insert(Entry::new(time, id, change).unwrap()).unwrap();
+    }
     let address = endpoint.local_addr().to_string();
     let view = ViewReply {
         view: Digest(u128::from_be_bytes(history.digest())),

@@ -10,7 +10,7 @@ use dynkv_net::{
 };
 use dynkv_node::{Node, NodeConfig, StartError};
 use dynkv_proto::{
-    BucketChange, Create, FeatureSet, FirstMember, Hints, HintsReply, NodeInfo, Status, StatusReply,
+    BucketChange, Create, FirstMember, Hints, HintsReply, Level, NodeInfo, Status, StatusReply,
 };
 use dynkv_ring::{
     Change, Entry, Founding, FoundingId, History, Member, Membership, NodeId, PartitionCount,
@@ -45,7 +45,7 @@ pub struct Cluster {
     ca: CertificateAuthority,
     partitions: PartitionCount,
     hint_bytes_max: Option<u64>,
-    features: FeatureSet,
+    level: Level,
     nodes: BTreeMap<NodeId, Slot>,
     // Dropped after the nodes, which have open files in it.
     dir: TempDir,
@@ -69,19 +69,19 @@ impl Cluster {
 
     /// Starts nodes that wait for the founding.
     pub async fn unfounded(nodes: usize) -> Cluster {
-        Cluster::unfounded_with(nodes, FeatureSet::known()).await
-    }
-
-    /// Starts nodes with certain protocol features, which wait for the founding. Later nodes get
-    /// the same features.
-    pub async fn unfounded_with(nodes: usize, features: FeatureSet) -> Cluster {
         limits::raise();
         let ca = CertificateAuthority::create(CLUSTER).expect("a good name");
         let dir = tempfile::tempdir().expect("a temporary directory");
         let partitions = PartitionCount::new(PARTITIONS).expect("a power of two");
         let (hint_bytes_max, nodes_by_id) = (None, BTreeMap::new());
-        let mut cluster =
-            Cluster { ca, partitions, hint_bytes_max, features, nodes: nodes_by_id, dir };
+        let mut cluster = Cluster {
+            ca,
+            partitions,
+            hint_bytes_max,
+            level: Level::LATEST,
+            nodes: nodes_by_id,
+            dir,
+        };
         for number in 1..=nodes {
             cluster.add(&format!("n{number}")).await;
         }
@@ -98,9 +98,9 @@ impl Cluster {
         self.hint_bytes_max = Some(bytes);
     }
 
-    /// Sets the protocol features of nodes that start later.
-    pub fn set_features(&mut self, features: FeatureSet) {
-        self.features = features;
+    /// Sets the level of the protocol that nodes announce from their next start on.
+    pub fn set_level(&mut self, level: Level) {
+        self.level = level;
     }
 
     /// Starts another node with a valid certificate, and with the others as seeds.
@@ -135,7 +135,7 @@ impl Cluster {
         let mut config = NodeConfig::new(data_dir, listen, identity);
         config.seeds = self.running().map(|other| other.info().address.clone()).collect();
         config.cache_bytes = Some(1024 * 1024);
-        config.features = self.features.clone();
+        config.level = self.level;
         config.hint_bytes_max = self.hint_bytes_max.unwrap_or(config.hint_bytes_max);
         Node::start(config).await
     }

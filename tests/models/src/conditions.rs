@@ -1,8 +1,8 @@
 //! Conditional writes of one key with three home replicas.
 //!
 //! Two clients put the key if it is absent, and a third may write it without a condition. The rules
-//! are in `docs/internals/protocols/conditions.md`. This model has those without the feature
-//! `resilience`, and the questions of a retry. [`promises`] has those of the feature.
+//! are in `docs/internals/protocols/conditions.md`. This model has one fixed leader, and the
+//! questions of a retry. In [`promises`], any home replica leads.
 
 pub mod promises;
 

@@ -141,9 +141,8 @@ impl Snapshot {
                 history.merge(&piece).expect("it has room");
             }
         }
-        let mut base = history.to_bytes().into();
-        dynkv_node::begin_generation(&mut base, node, None).expect("it is intact");
-        self.1.insert((Space::Meta, Bytes::from_static(b"history")), base);
+        dynkv_node::begin_generation(&mut history, node, None).expect("it is intact");
+        self.1.insert((Space::Meta, Bytes::from_static(b"history")), history.to_bytes().into());
     }
 }
 

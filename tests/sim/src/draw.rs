@@ -50,7 +50,6 @@ impl Plan {
             seed,
             nodes,
             spares: 0,
-            old: 0,
             zones: 0,
             regional_n: None,
             machines: 0,

@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use dynkv_client::{Client, Error};
 use dynkv_node::storage::Space;
-use dynkv_proto::{FailureCode, Feature};
+use dynkv_proto::FailureCode;
 use dynkv_ring::Change;
 use tokio::{task::JoinHandle, time::Instant};
 
 use crate::{
     disk::{Snapshot, Speed},
     network::Weather,
-    plan::{Fault, FaultKind, MemberChange, Place, Plan, PlannedFault},
+    plan::{Fault, FaultKind, MemberChange, Place, Plan, PlannedFault, Release},
     regions,
     report::Coverage,
     world::World,
@@ -192,10 +192,11 @@ impl<'a> Nemesis<'a> {
                 if world.is_up(*node) {
                     world.kill(*node);
                 }
-                world.hosts[*node].features = release.features();
+                world.hosts[*node].level = release.level();
             }
-            Fault::EnableFeatures => {
-                self.changes.push((None, tokio::spawn(enable_all(self.operator.clone()))));
+            Fault::EnableFeature => {
+                let change = Release::new_feature().to_change();
+                self.changes.push((None, tokio::spawn(propose(self.operator.clone(), change))));
             }
             Fault::Change(change) => {
                 if let Some(victim) = change.victim() {
@@ -256,7 +257,7 @@ impl<'a> Nemesis<'a> {
             Fault::FullDisk(node) => world.hosts[*node].disk.set_full(false),
             Fault::Clock(node, _) => world.set_skew(*node, 0),
             // The nodes themselves repair damage. Changes are permanent.
-            Fault::Rot(..) | Fault::Drift(..) | Fault::Change(_) | Fault::EnableFeatures => {}
+            Fault::Rot(..) | Fault::Drift(..) | Fault::Change(_) | Fault::EnableFeature => {}
             Fault::Clone(_) | Fault::Twin(_) => {
                 if let Some(double) = self.duplicates.remove(&index) {
                     world.kill(double);
@@ -343,17 +344,6 @@ fn change_of(world: &World, change: MemberChange) -> Change {
         MemberChange::Weight(node, weight) => Change::Weight { node: id(node), weight },
         MemberChange::Replicas(n) => regions::set_n(n),
     }
-}
-
-/// Enables one feature after the other, with time for requests in between.
-async fn enable_all(operator: Client) -> bool {
-    for feature in Feature::known() {
-        if !propose(operator.clone(), feature.to_change()).await {
-            return false;
-        }
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
-    true
 }
 
 /// Proposes a change until it is accepted. Gives up if it is still refused as invalid after a

@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::{Class, Connection, Expect};
 use dynkv_proto::{
-    Digest, Failure, FailureCode, Frame, GcDecide, GcKey, GcPrepare, Message, Round, kinds,
+    Digest, Failure, FailureCode, Frame, GcDecide, GcDecideBatch, GcKey, GcPrepare, GcPrepareBatch,
+    Message, Round, kinds,
 };
 use dynkv_ring::Position;
 
@@ -43,14 +44,18 @@ async fn ask(seed: u64) -> Result<(), Violation> {
     let member = non_member.connect(host.address, Expect::Node(host.id)).await.expect("it listens");
     let partition = Position::of("plain", b"k").partition(client.view().ring().partitions()).0;
     let key = GcKey { bucket: "plain".into(), key: b"k".to_vec().into(), digest: Digest(0) };
-    let prepare = |counter, view| GcPrepare {
-        partition,
-        round: Round(COUNTER + counter, 1),
-        view,
-        decided: Round::default(),
-        keys: vec![key.clone()],
+    let prepare = |counter, view| {
+        GcPrepareBatch::new(vec![GcPrepare {
+            partition,
+            round: Round(COUNTER + counter, 1),
+            view,
+            decided: Round::default(),
+            keys: vec![key.clone()],
+        }])
     };
-    let decide = |counter, view| GcDecide { partition, round: Round(COUNTER + counter, 1), view };
+    let decide = |counter, view| {
+        GcDecideBatch::new(vec![GcDecide { partition, round: Round(COUNTER + counter, 1), view }])
+    };
     let answers = [
         ("promises a round of another history", is_refused(&member, &prepare(1, other)).await),
         ("refuses a round of its own history", !is_refused(&member, &prepare(2, own)).await),

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dynkv_client::{Client, Fetched};
 use dynkv_node::{NotServing, storage::Space};
-use dynkv_proto::{Feature, Marks, Round};
+use dynkv_proto::{Marks, Round};
 use futures_util::future::join_all;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use tokio::time::{Instant, sleep};
@@ -65,15 +65,6 @@ struct Site {
 impl Site {
     async fn new(seed: u64, nodes: u8, zones: usize) -> Site {
         Site::of(World::new(seed, nodes), seed, zones).await
-    }
-
-    /// With an odd seed, the last node is of a release without the feature `resilience`.
-    async fn of_two_releases(seed: u64, nodes: u8, zones: usize) -> Site {
-        let mut world = World::new(seed, nodes);
-        let known =
-            Feature::known().filter(|it| seed.is_multiple_of(2) || *it != Feature::Resilience);
-        world.hosts[usize::from(nodes) - 1].features = known.collect();
-        Site::of(world, seed, zones).await
     }
 
     async fn of(mut world: World, seed: u64, zones: usize) -> Site {
@@ -406,14 +397,14 @@ pub fn disks_are_replaced_in_turn(seed: u64) -> Result<(), Violation> {
     })
 }
 
-/// A disk is refilled while one of the other members is down at every moment. With the feature
-/// `resilience`, steady writes leave hints for that member all the time.
+/// A disk is refilled while one of the other members is down at every moment. Steady writes leave
+/// hints for that member all the time.
 ///
 /// # Errors
 /// The broken promise.
 pub fn members_are_down_in_turn(seed: u64) -> Result<(), Violation> {
     simulate(async {
-        let mut site = Site::of_two_releases(seed, 5, 0).await;
+        let mut site = Site::new(seed, 5, 0).await;
         let (refilled, others) = (site.order[0], site.order[1..].to_vec());
         site.world.kill(others[0]);
         site.write(48, 0).await;
@@ -442,7 +433,7 @@ pub fn members_are_down_in_turn(seed: u64) -> Result<(), Violation> {
 /// The broken promise.
 pub fn only_other_copy_is_absent(seed: u64) -> Result<(), Violation> {
     simulate(async {
-        let mut site = Site::of_two_releases(seed, 4, 3).await;
+        let mut site = Site::new(seed, 4, 3).await;
         let (refilled, absent) = (0, 3);
         [1, 2].into_iter().for_each(|node| site.world.kill(node));
         site.work(3_000..4_000).await;

@@ -4,7 +4,7 @@ mod show;
 
 use std::time::Duration;
 
-use dynkv_proto::FeatureSet;
+use dynkv_proto::{Feature, Level};
 use rand::{SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
@@ -19,8 +19,6 @@ pub struct Plan {
     pub nodes: usize,
     /// How many of the last nodes are not members at first.
     pub spares: usize,
-    /// How many of the first nodes begin with [`Release::Old`].
-    pub old: usize,
     /// Number of zones, assigned to the nodes in turn; 0 for none.
     pub zones: usize,
     /// The first n of a cluster with two [regions](crate::regions); `None` without regions.
@@ -143,8 +141,8 @@ pub enum Fault {
     Clone(usize),
     /// A node is killed and restarts with this release.
     Restart(usize, Release),
-    /// An operator enables the features of the new release.
-    EnableFeatures,
+    /// An operator enables the feature of the new release.
+    EnableFeature,
     /// A second process runs under a node's name on an empty disk, at another address.
     Twin(usize),
     /// A bit flips in about one of this many records on a disk.
@@ -192,18 +190,23 @@ impl MemberChange {
 /// A release of the software.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Release {
-    /// A release without any optional protocol features.
+    /// This release.
     Old,
-    /// A release with all protocol features.
+    /// A later release, which adds a level without any effect.
     New,
 }
 
 impl Release {
-    /// The protocol features of the release.
-    pub fn features(self) -> FeatureSet {
+    /// The feature that only the new release knows.
+    pub fn new_feature() -> Feature {
+        Feature { number: Level::LATEST.0 + 1, name: "later".into(), since: "new".into() }
+    }
+
+    /// The highest level that the release knows.
+    pub fn level(self) -> Level {
         match self {
-            Release::Old => FeatureSet::default(),
-            Release::New => FeatureSet::known(),
+            Release::Old => Level::LATEST,
+            Release::New => Release::new_feature().level(),
         }
     }
 }
@@ -346,7 +349,7 @@ impl Fault {
             Fault::Rot(..) => FaultKind::Rot,
             Fault::Drift(..) => FaultKind::Drift,
             Fault::Change(_) => FaultKind::Change,
-            Fault::Restart(..) | Fault::EnableFeatures => FaultKind::Upgrade,
+            Fault::Restart(..) | Fault::EnableFeature => FaultKind::Upgrade,
         }
     }
 }
@@ -361,7 +364,6 @@ impl Plan {
             seed,
             nodes,
             spares: 0,
-            old: 0,
             zones: 0,
             regional_n: None,
             machines: 0,
@@ -477,12 +479,6 @@ impl Plan {
     /// Sets how many disks may be lost before other replicas have their content.
     pub fn lost_at_once(mut self, disks: u32) -> Plan {
         self.lost_at_once = disks;
-        self
-    }
-
-    /// Starts all nodes added so far with the old release.
-    pub fn old(mut self) -> Plan {
-        self.old = self.nodes;
         self
     }
 

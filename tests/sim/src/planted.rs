@@ -36,7 +36,6 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::ClockOfEachNode
         | Bug::ExpiredShown
         | Bug::MapKeepsEveryId
-        | Bug::ConditionAtAnyReplica
         | Bug::ConditionWithoutRead
         | Bug::ConditionAlwaysCertain
         | Bug::ConditionForgetsFormerLeader
@@ -54,7 +53,6 @@ fn seeds_max(bug: Bug) -> u64 {
         | Bug::StrictChangeAfterFailedRead
         | Bug::TallyOutlivesRestart
         | Bug::ForwardedAgainAfterSilence
-        | Bug::TalliesCountFromOne
         | Bug::CutoffOfOneClock
         | Bug::ChangeBelowFloor
         | Bug::YoungChangesForgotten
@@ -170,7 +168,6 @@ pub fn plan(bug: Bug, seed: u64) -> Plan {
         Bug::TimeWithoutPeers => data::wrong_clock_restarts_alone(seed),
         Bug::OwnClockIsSampled => data::wrong_clock_is_its_own_seed(seed),
         Bug::ClockOfEachNode => data::wrong_machine_restarts_alone(seed),
-        Bug::ConditionAtAnyReplica => data::writers_race_through_all_nodes(seed),
         Bug::ConditionWithoutRead => data::two_nodes_lead(seed),
         Bug::ConditionAlwaysCertain => data::winner_is_forgotten_before_its_retry(seed),
         Bug::ChangeBelowFloor | Bug::YoungChangesForgotten => {
@@ -304,12 +301,11 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::FreedByHeardClocks => Some(crate::data::minority_of_clocks_frees_nothing),
         Bug::HollowIsTouched => Some(crate::data::touch_leaves_hollow_copies_alone),
         Bug::TalliesNeverJoined => Some(crate::data::busy_counter_is_joined),
-        Bug::TalliesCountFromOne => Some(crate::data::old_client_removes_one_field),
         Bug::WatchLogIdReused | Bug::WatchLogOfEarlierRun => {
             Some(watcher::nodes_restart_while_away)
         }
-        Bug::WatchOfFormerReplica => Some(watcher::old_client::former_replica_reports_a_gap),
-        Bug::WatchOfIsolatedNode => Some(watcher::old_client::sick_node_sends_it_away),
+        Bug::WatchOfFormerReplica => Some(watcher::one_node::former_replica_reports_a_gap),
+        Bug::WatchOfIsolatedNode => Some(watcher::one_node::sick_node_sends_it_away),
         Bug::ExpiryNotLogged => Some(watcher::sick_member::expiries_are_reported),
         Bug::SyncedFromOneCopy => Some(watcher::sick_member::synced_beside_a_returned_node),
         Bug::WatchStaysAtSickNode => Some(watcher::sick_member::changes_pass_a_full_disk),

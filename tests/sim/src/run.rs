@@ -25,7 +25,7 @@ use crate::{
     heal::{self, FinalReads},
     history::{GetRecord, History, PutOutcome},
     log::Log,
-    plan::{Plan, Release, SessionPlan, Work},
+    plan::{Plan, SessionPlan, Work},
     regions, replicas,
     report::{Coverage, Report},
     verdicts::audit,
@@ -104,9 +104,6 @@ async fn run_in(plan: &Plan, log: &RefCell<Option<Log>>) -> Report {
     }
     world.zones = plan.zones;
     (world.machines, world.respelled_seeds) = (plan.machines, plan.respelled_seeds);
-    for host in world.hosts.iter_mut().take(plan.old) {
-        host.features = Release::Old.features();
-    }
     world.create_cluster(plan.partitions(), plan.regional_n.unwrap_or(REPLICAS), plan.spares).await;
     world.seedless = plan.seedless;
     let admin = world.client(Duration::from_secs(10)).await;

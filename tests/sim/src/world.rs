@@ -18,7 +18,7 @@ use dynkv_net::{
     socket::TokioRuntime,
 };
 use dynkv_node::{Env, Node, NotServing, Parts};
-use dynkv_proto::{Create, FeatureSet, FirstMember, NodeInfo};
+use dynkv_proto::{Create, FirstMember, Level, NodeInfo};
 use dynkv_ring::{Departure, History, Member, Membership, NodeId, PartitionCount};
 use parking_lot::Mutex;
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
@@ -60,8 +60,8 @@ pub struct Host {
     pub address: SocketAddr,
     /// The disk.
     pub disk: Disk,
-    /// The protocol features with which the node starts.
-    pub features: FeatureSet,
+    /// The level of the protocol with which the node starts.
+    pub level: Level,
     /// The version of the software that the node tells.
     pub version: &'static str,
     /// The seeds with which the node starts; `None` for the addresses of all hosts.
@@ -130,7 +130,7 @@ impl World {
                 id,
                 address: SocketAddr::from(([10, high, 0, low], 7400)),
                 disk: Disk::new(random.next_u64()),
-                features: FeatureSet::known(),
+                level: Level::LATEST,
                 version: "sim",
                 seeds: None,
                 known: None,
@@ -203,9 +203,10 @@ impl World {
             disk: label.id,
             version: host.version.into(),
         };
-        let (hint_bytes_max, features) = (dynkv_node::HINT_BYTES_MAX, host.features.clone());
+        let hint_bytes_max = dynkv_node::HINT_BYTES_MAX;
+        let level = host.level;
         let parts =
-            Parts { endpoint, storage, env, info, seeds, hint_bytes_max, anti_entropy, features };
+            Parts { endpoint, storage, env, info, seeds, hint_bytes_max, anti_entropy, level };
         let node = Node::assemble(parts).expect("a disk holds what a node wrote");
         let (before, now) =
             (host.known.take().filter(|(disk, _)| *disk == label.id), node.history());
@@ -392,7 +393,7 @@ impl World {
             id: host.id,
             address: SocketAddr::from(([10, 0, 2, self.moves], 7400)),
             disk,
-            features: host.features.clone(),
+            level: host.level,
             version: host.version,
             seeds: host.seeds.clone(),
             known: None,

@@ -3,8 +3,8 @@
 use dynkv_client::proto::{
     BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND,
     BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketOneLife,
-    BucketQuorum, BucketQuota, BucketTtl, FEATURE_CHANGE_KIND, FeatureChange, KEEPERS_LIMIT_KIND,
-    REGIONS_READY_KIND, RecoveryChange, Revocation,
+    BucketQuorum, BucketQuota, BucketTtl, Feature, KEEPERS_LIMIT_KIND, REGIONS_READY_KIND,
+    RecoveryChange, Revocation,
 };
 use dynkv_client::ring::{Change, Layout, Member};
 use serde::Serializer;
@@ -51,19 +51,23 @@ pub fn text(change: &Change) -> String {
             format!("{node} is in {}", domains(&place))
         }
         Change::Disk { node, disk } => format!("{node} stores on disk {disk:016x}"),
-        Change::Other { kind, payload } => match (properties_in(change), feature(change)) {
-            (Some((bucket, set)), _) => {
-                let set = set.into_iter().map(|(name, value)| format!("{name}={value}"));
-                format!("bucket {bucket}: {}", set.collect::<Vec<_>>().join(" "))
+        Change::Other { kind, payload } => {
+            match (properties_in(change), Feature::enabled_by(change)) {
+                (Some((bucket, set)), _) => {
+                    let set = set.into_iter().map(|(name, value)| format!("{name}={value}"));
+                    format!("bucket {bucket}: {}", set.collect::<Vec<_>>().join(" "))
+                }
+                (None, Some(change)) => format!("the feature {} is enabled", change.name),
+                (None, None) => {
+                    recovery(change).or_else(|| revocation(change)).unwrap_or_else(|| {
+                        format!(
+                            "a change of kind {kind} ({}), which only newer versions know",
+                            text::bytes(payload.len() as u64)
+                        )
+                    })
+                }
             }
-            (None, Some(change)) => format!("the feature {} is enabled", change.name),
-            (None, None) => recovery(change).or_else(|| revocation(change)).unwrap_or_else(|| {
-                format!(
-                    "a change of kind {kind} ({}), which only newer versions know",
-                    text::bytes(payload.len() as u64)
-                )
-            }),
-        },
+        }
     }
 }
 
@@ -134,16 +138,6 @@ fn revocation(change: &Change) -> Option<String> {
     Revocation::from_change(change).map(|revocation| format!("revoked: {revocation}"))
 }
 
-/// The enabled feature, if `change` enables one.
-fn feature(change: &Change) -> Option<FeatureChange> {
-    match change {
-        Change::Other { kind: FEATURE_CHANGE_KIND, payload } => {
-            FeatureChange::from_payload(payload).ok()
-        }
-        _ => None,
-    }
-}
-
 fn set_properties(change: &BucketChange) -> Vec<(&'static str, String)> {
     let number = |value: &Option<u8>| value.map(|value| value.to_string());
     let size = |value: &Option<u32>| value.map(|value| value.to_string());
@@ -204,22 +198,24 @@ pub fn as_json(change: &Change) -> Value {
         Change::Disk { node, disk } => {
             json!({"change": "disk", "node": node, "disk": format!("{disk:016x}")})
         }
-        Change::Other { kind, payload } => match (properties_in(change), feature(change)) {
-            (Some((bucket, set)), _) => {
-                let set = set.into_iter().map(|(name, value)| (name.to_owned(), value.into()));
-                json!({"change": "bucket", "bucket": bucket, "set": Value::Object(set.collect())})
-            }
-            (None, Some(change)) => {
-                json!({"change": "feature", "feature": change.name, "number": change.number, "since": change.since})
-            }
-            (None, None) => match Layout::of(change) {
-                Some(Layout::Replicas(n)) => json!({"change": "replicas", "replicas": n}),
-                Some(Layout::Regions(zones)) => json!({"change": "regions", "zones": zones}),
-                _ => {
-                    json!({"change": "other", "kind": kind, "bytes": payload.len(), "text": text(change)})
+        Change::Other { kind, payload } => {
+            match (properties_in(change), Feature::enabled_by(change)) {
+                (Some((bucket, set)), _) => {
+                    let set = set.into_iter().map(|(name, value)| (name.to_owned(), value.into()));
+                    json!({"change": "bucket", "bucket": bucket, "set": Value::Object(set.collect())})
                 }
-            },
-        },
+                (None, Some(change)) => {
+                    json!({"change": "feature", "feature": change.name, "number": change.number, "since": change.since})
+                }
+                (None, None) => match Layout::of(change) {
+                    Some(Layout::Replicas(n)) => json!({"change": "replicas", "replicas": n}),
+                    Some(Layout::Regions(zones)) => json!({"change": "regions", "zones": zones}),
+                    _ => {
+                        json!({"change": "other", "kind": kind, "bytes": payload.len(), "text": text(change)})
+                    }
+                },
+            }
+        }
     }
 }
 
@@ -250,7 +246,11 @@ mod tests {
                 "place",
             ),
             (Change::Disk { node, disk: 10 }, "n4 stores on disk 000000000000000a", "disk"),
-            (Feature::Moving.to_change(), "the feature moving is enabled", "feature"),
+            (
+                Feature::from_number(1).unwrap().to_change(),
+                "the feature moving is enabled",
+                "feature",
+            ),
             (
                 BucketTtl { bucket: "b".into(), ttl_ms: Some(60_000) }.to_change(),
                 "bucket b: ttl=1m",

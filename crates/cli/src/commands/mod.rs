@@ -22,6 +22,7 @@ pub(crate) mod man;
 pub(crate) mod map;
 pub(crate) mod merkle;
 pub(crate) mod metrics;
+mod migrate;
 pub(crate) mod node;
 pub(crate) mod put;
 mod removable;

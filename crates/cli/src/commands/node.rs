@@ -9,6 +9,7 @@ use dynkv_admin::members::spec::{MemberError, check_address, split_address};
 use dynkv_client::ring::{Member, NodeId};
 use dynkv_node::{MEMORY_BYTES_MIN, NodeConfig, StartError, available_memory_bytes, convert_store};
 
+use crate::commands::migrate::Migrate;
 use crate::commands::removable::Removable;
 use crate::connection::block_on;
 use crate::cores::{Cores, address_of, host_of, port_of};
@@ -37,12 +38,13 @@ enum NodeCommand {
     Config(Config),
     Removable(Removable),
     Convert(Convert),
+    Migrate(Migrate),
 }
 
 /// Convert the store of a stopped node to the layout for large stores (format 3)
 ///
 /// Convert one node at a time. It needs free space for a second copy of the store. If it is
-/// interrupted, run it again, or start the node as it was. Release 0.1.1 cannot open the result.
+/// interrupted, run it again, or start the node as it was.
 #[derive(Debug, Args)]
 struct Convert {
     /// The folder with the node's data
@@ -167,6 +169,7 @@ impl Node {
         match self.command {
             NodeCommand::Start(start) => start.run(),
             NodeCommand::Convert(convert) => convert.run(),
+            NodeCommand::Migrate(migrate) => block_on(migrate.run()),
             NodeCommand::Removable(removable) => block_on(removable.run()),
             NodeCommand::Config(Config {}) => output::data(TEMPLATE.as_bytes()).map(|()| Exit::Ok),
         }

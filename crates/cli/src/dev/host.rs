@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle};
 
 use dynkv_client::proto::{Create, NodeInfo};
 use dynkv_client::ring::{Member, NodeId};
-use dynkv_node::{JoinError, Node, NodeConfig, NotServing, StartError};
+use dynkv_node::{JoinError, Node, NodeConfig, NotServing, StartError, migrate_store};
 use tokio::runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -257,8 +257,15 @@ impl Running {
     }
 
     async fn start(&self, config: &NodeConfig) -> Result<Node, StartError> {
-        let socket = faults::wrap(self.shared.clone(), self.node);
-        let node = Node::start_wrapped(config.clone(), socket).await?;
+        let start =
+            || Node::start_wrapped(config.clone(), faults::wrap(self.shared.clone(), self.node));
+        let node = match start().await {
+            Err(StartError::Migration { path, .. }) => {
+                migrate_store(&path).await?;
+                start().await?
+            }
+            started => started?,
+        };
         self.shared.set_running(self.node, node.local_addr());
         Ok(node)
     }

@@ -30,9 +30,8 @@ pub(crate) enum RetryPolicy {
     Page,
     /// Always, with the same put id and marked as a retry, so that it takes effect once.
     Put,
-    /// Like `Put`, but one attempt at a time: a node can then tell whether all have failed.
-    Conditional,
-    /// Like `Conditional`, in a cluster where any home replica can lead: it leaves a silent node.
+    /// Like `Put`, for a conditional write. It has one attempt at a time, so that a node can tell
+    /// whether all have failed. It leaves a silent node, because any home replica can lead.
     Promised,
     /// Only if no earlier attempt can have been carried out.
     Once,
@@ -226,7 +225,7 @@ impl Attempts {
             RetryPolicy::Read => 2 << 2u32.saturating_sub(self.count),
             RetryPolicy::Page => 2,
             RetryPolicy::Put if self.asks_same_node => 4,
-            RetryPolicy::Put | RetryPolicy::Conditional | RetryPolicy::Promised => 2,
+            RetryPolicy::Put | RetryPolicy::Promised => 2,
             RetryPolicy::Once | RetryPolicy::AtMostOnce => 1,
         };
         (left / share).max(sufficient_limit(farthest)).min(left)
@@ -259,7 +258,7 @@ impl Attempts {
                         self.silent = Some(error);
                         NextStep::NextNode
                     }
-                    RetryPolicy::Put | RetryPolicy::Conditional | RetryPolicy::Promised => {
+                    RetryPolicy::Put | RetryPolicy::Promised => {
                         self.note_unknown(error);
                         NextStep::NextNode
                     }

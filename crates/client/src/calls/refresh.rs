@@ -100,7 +100,7 @@ impl Inner {
                 let limit = limit + connection.distance();
                 self.ask(connection, node, &routing, limit, request).await
             };
-            match answered.await.and_then(|frame| self.merge_view(&frame)) {
+            match answered.await.and_then(|frame| self.merge_view(node, &frame)) {
                 Ok(()) => return Ok(()),
                 Err(error) => {
                     self.note_error(node, &error, Time::of(limit, Duration::ZERO));
@@ -125,7 +125,7 @@ impl Inner {
         let is_founded = || self.view().membership().is_founded();
         let was_founded = is_founded();
         let asked = async {
-            let (_, connection) = self.pool.connection_at(seed).await?;
+            let (node, connection) = self.pool.connection_at(seed).await?;
             // A seed that falls silent holds the others up only briefly.
             let _turn = timeout(VIEW_TIMEOUT_FIRST.min(limit / 4), self.asking_seed.lock()).await;
             if !was_founded && is_founded() {
@@ -137,16 +137,19 @@ impl Inner {
                 .call(Class::Foreground, request, limit)
                 .await
                 .map_err(|error| error.to_string())?;
-            self.merge_view(&frame).map_err(|error| error.to_string())
+            self.merge_view(node, &frame).map_err(|error| error.to_string())
         };
         let late = || format!("no answer within {} ms", limit.as_millis());
         let asked = timeout(limit, asked).await;
         asked.unwrap_or_else(|_| Err(self.pool.pending_lookup(seed).unwrap_or_else(late)))
     }
 
-    /// Merges the view in an answer into ours.
-    fn merge_view(&self, frame: &Frame) -> Result<(), AttemptError> {
+    /// Merges the view in an answer of `node` into ours.
+    fn merge_view(&self, node: NodeId, frame: &Frame) -> Result<(), AttemptError> {
         let mut reply: ViewReply = read_reply(frame)?;
+        if let Some(sender) = reply.nodes.iter().find(|info| info.id == node) {
+            sender.check_release().map_err(|error| AttemptError::NoAnswer(error.to_string()))?;
+        }
         if !frame.body.is_empty() {
             let history = PackedHistory(frame.body.clone()).unpack().map_err(|error| {
                 AttemptError::NoAnswer(format!("its history cannot be unpacked ({error})"))

@@ -5,8 +5,8 @@ use std::time::Duration;
 use dynkv_net::slack::slack;
 use dynkv_net::{CallError, Class, Connection};
 use dynkv_proto::{
-    Digest, Failure, FailureCode, Feature, FeatureDisabled, Frame, Message, Quorum, Scope,
-    TraceStep, are_keepers_limited, kinds,
+    Digest, Failure, FailureCode, Frame, Message, NodeInfo, Scope, TraceStep, are_keepers_limited,
+    kinds,
 };
 use dynkv_ring::{NodeId, PartitionId, Status};
 use tokio::time::Instant;
@@ -187,7 +187,7 @@ impl Inner {
         nodes
     }
 
-    /// Returns an error unless the cluster has been founded, and knows the client's quorum.
+    /// Returns an error unless the cluster has been founded.
     ///
     /// The client may have connected before that, so an empty view is refreshed first.
     pub(crate) async fn ensure_founded(&self, deadline: Instant) -> Result<(), Error> {
@@ -195,32 +195,13 @@ impl Inner {
             self.refresh(None, deadline).await?;
         }
         if self.view().membership().is_founded() {
-            return match self.quorum {
-                None | Some(Quorum::None) => Ok(()),
-                Some(_) => self.ensure_enabled(Feature::Regions, deadline).await,
-            };
+            return Ok(());
         }
         let message = format!(
             "no node that answers belongs to cluster '{}' yet: `dyn status` shows what each waits for",
             self.cluster
         );
         Err(Error::refused(FailureCode::NotServing, message))
-    }
-
-    /// Returns an error unless the cluster has enabled `feature`.
-    pub(crate) async fn ensure_enabled(
-        &self,
-        feature: Feature,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let is_enabled = || self.view().features().is_enabled(feature);
-        if !is_enabled() {
-            self.refresh(None, deadline).await?;
-        }
-        match is_enabled() {
-            true => Ok(()),
-            false => Err(Error::refused(FailureCode::Invalid, FeatureDisabled { feature })),
-        }
     }
 
     /// Returns a connection to `node`. If other nodes can be asked, it must not take long.
@@ -237,7 +218,13 @@ impl Inner {
                 limit.min(CONNECT_PATIENCE + slack())
             }
         };
-        let address = view.node(&node).map(|info| info.address.as_str());
+        let info = view.node(&node);
+        if let Some(Err(too_old)) = info.map(NodeInfo::check_release) {
+            // With this code the client refreshes its view, and so learns of an upgrade.
+            let failure = Failure::not_done(FailureCode::NotServing, too_old.to_string());
+            return Err(AttemptError::Failure(failure));
+        }
+        let address = info.map(|info| info.address.as_str());
         self.pool.connection(node, address, limit).await.map_err(AttemptError::NotSent)
     }
 

@@ -21,7 +21,7 @@ impl Client {
     /// A client whose reads, writes and listings need `quorum` instead of that of their bucket. It
     /// shares the connections of this one, so it is cheap enough for a single request.
     ///
-    /// All quorums but [`Quorum::None`] need the feature `regions`. Watches ignore the quorum.
+    /// Watches ignore the quorum.
     ///
     /// ```no_run
     /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
@@ -89,13 +89,16 @@ impl Inner {
         }
         let region = self.region(view);
         let needs_scope = match frame.kind {
-            GET | PUT | PUT_WITH | CHANGE_MAP | RESTORE | EDIT_MAP | TOUCH | LIST | LIST_ALL
-            | LIST_MANY => match self.quorum {
-                None => region.is_some(),
-                // It needs no feature as long as there is no quorum to override.
-                Some(Quorum::None) => region.is_some() || view.buckets().quorums().next().is_some(),
-                Some(_) => true,
-            },
+            GET | PUT | PUT_WITH | RESTORE | EDIT_MAP | TOUCH | LIST | LIST_ALL | LIST_MANY => {
+                match self.quorum {
+                    None => region.is_some(),
+                    // It needs no scope as long as there is no quorum to override.
+                    Some(Quorum::None) => {
+                        region.is_some() || view.buckets().quorums().next().is_some()
+                    }
+                    Some(_) => true,
+                }
+            }
             _ => false,
         };
         match needs_scope || view.has_n_changed() && Scope::is_required(frame.kind) {

@@ -10,9 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    AttemptTimes, Buckets, ContextToken, Digest, Element, FailureCode, Feature, Frame,
-    FullGetReply, FullTouch, Hops, Lifetime, Lives, MapLife, Outcome, PutId, Quorum, ReadPurpose,
-    display_dot, tag_of,
+    AttemptTimes, Buckets, ContextToken, Digest, Element, FailureCode, Frame, GetReply, Hops,
+    Lifetime, Lives, MapLife, Outcome, PutId, Quorum, ReadPurpose, Touch, display_dot, tag_of,
 };
 use dynkv_ring::Position;
 use dynkv_vclock::HybridTime;
@@ -243,7 +242,7 @@ impl Get {
         if !fetched.is_absent() || fetched.homes > 0 || ends_life {
             return Ok(fetched);
         }
-        // A home replica may return in time, and nodes before 0.1.5 do not report all of them.
+        // A home replica may return in time.
         match self.pr(1).timeout(until.saturating_duration_since(Instant::now())).run().await {
             Err(Error::NotDone { code: code @ FailureCode::Quorum, node, .. }) => {
                 let message = "no home replica of the key answers, so it is unknown whether the key exists: try again when one is back (see `dyn status`)";
@@ -254,23 +253,15 @@ impl Get {
     }
 
     async fn run(self) -> Result<Fetched, Error> {
-        let Get { inner, bucket, key, mut r, mut pr, mut all_but, timeout, trace, .. } = self;
+        let Get { inner, bucket, key, mut r, mut pr, all_but, timeout, trace, .. } = self;
         let Get { touch, w, purpose, deadline_ms, is_at_leader, .. } = self;
         check_key(&bucket, &key)?;
         let deadline = deadline(&inner, timeout);
         inner.ensure_founded(deadline).await?;
         if let Some(lifetime) = touch {
             lifetime.check().map_err(|error| Error::refused(FailureCode::Invalid, error))?;
-            inner.ensure_enabled(Feature::Counters, deadline).await?;
         }
         let partition = Position::of(&bucket, &key).partition(inner.view().ring().partitions());
-        if purpose == Some(ReadPurpose::AllWrites) {
-            // For nodes before 0.1.5, which ignore the purpose.
-            let view = inner.view();
-            let (buckets, n) = (view.buckets(), view.membership().replicas());
-            let is_strict = buckets.quorum(&bucket) == Quorum::Majority && inner.quorum.is_none();
-            all_but = (!is_strict).then(|| buckets.get(&bucket).w.saturating_sub(1).min(n / 2));
-        }
         let mut scope = None;
         if let Some(spare) = all_but {
             let view = inner.view();
@@ -307,9 +298,7 @@ impl Get {
             let frame = match touch {
                 None => Frame::new(&message, body),
                 Some(lifetime) => {
-                    let mut touch = FullTouch::new(message.clone(), lifetime);
-                    (touch.w, touch.deadline_ms) = (w, deadline_ms);
-                    Frame::new(&touch, body)
+                    Frame::new(&Touch { get: message.clone(), lifetime, w, deadline_ms }, body)
                 }
             };
             match &scope {
@@ -351,10 +340,7 @@ fn read(frame: &Frame) -> Result<Answer<Fetched>, AttemptError> {
 }
 
 /// Checks the values in `body`, and joins them with their headers.
-pub(crate) fn fetched(
-    reply: FullGetReply,
-    mut body: Bytes,
-) -> Result<Answer<Fetched>, AttemptError> {
+pub(crate) fn fetched(reply: GetReply, mut body: Bytes) -> Result<Answer<Fetched>, AttemptError> {
     let (now_ms, expiries) = reply.expiry.unwrap_or_default();
     let mut expiries = expiries.into_iter();
     let mut siblings = Vec::with_capacity(reply.versions.len());

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_proto::{FailureCode, Feature, Hops, ListMany, ListManyReply, ListReply};
+use dynkv_proto::{FailureCode, Hops, ListMany, ListManyReply, ListReply};
 use dynkv_ring::{PartitionId, Position};
 use tokio::task::JoinSet;
 
@@ -106,7 +106,7 @@ impl List {
         self
     }
 
-    /// Returns the keys of all partitions in byte order. Needs [`Feature::Resilience`].
+    /// Returns the keys of all partitions in byte order.
     ///
     /// ```no_run
     /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
@@ -158,7 +158,7 @@ impl List {
     }
 
     /// Asks all home replicas, so that a complete page also has the puts with a lower `w` than the
-    /// bucket's. It may have keys whose delete a replica has missed. Needs [`Feature::Data`].
+    /// bucket's. It may have keys whose delete a replica has missed.
     pub fn all_replicas(mut self) -> List {
         self.asks_all = true;
         self
@@ -234,14 +234,11 @@ impl List {
             None => PartitionId(0),
         };
         let first = Part { partition, after: self.after.take() };
-        self.waiting = Some(match view.features().is_enabled(Feature::Resilience) {
-            false if !self.is_ordered => first.one_by_one(partitions).collect(),
-            _ => [Step::Many(first)].into(),
-        });
+        self.waiting = Some([Step::Many(first)].into());
         Ok(())
     }
 
-    /// Checks the settings, and that the cluster has the features that they need.
+    /// Checks the settings, and that the cluster is founded.
     async fn check(&self) -> Result<(), Error> {
         check_bucket(&self.bucket)?;
         if !self.before.is_empty() && self.from > self.before {
@@ -249,14 +246,7 @@ impl List {
             return Err(Error::refused(FailureCode::Invalid, message));
         }
         let deadline = deadline(&self.inner, self.timeout);
-        self.inner.ensure_founded(deadline).await?;
-        if self.asks_all {
-            self.inner.ensure_enabled(Feature::Data, deadline).await?;
-        }
-        if self.is_ordered {
-            self.inner.ensure_enabled(Feature::Resilience, deadline).await?;
-        }
-        Ok(())
+        self.inner.ensure_founded(deadline).await
     }
 
     /// Starts as many requests as may run, unless the next step is to return a page.

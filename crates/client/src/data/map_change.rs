@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    ChangeId, Delivery, Digest, EditMap, EditMapReply, Element, FailureCode, Feature, Frame, Hops,
-    Lifetime, MapLife, Outcome, Restore, Unread, Version,
+    ChangeId, ContextToken, Delivery, Digest, EditMap, EditMapReply, Element, FailureCode, Frame,
+    Hops, Lifetime, MapLife, Outcome, Restore, Unread, Version,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::time::{Instant, sleep_until};
@@ -155,7 +155,7 @@ impl ChangeMap {
     /// The change fails with [`FailureCode::Context`] if the [leader](ChangeMap::at_leader) has an
     /// element that was not read. If both changes are [without an id](ChangeMap::without_id), it
     /// replaces that element instead, however late it arrives: [`on_unread`](ChangeMap::on_unread)
-    /// has safer rules. Nodes before 0.1.7 just clear the map.
+    /// has safer rules.
     pub fn rewrite(mut self) -> ChangeMap {
         self.is_rewrite = true;
         self.clear().at_leader()
@@ -172,8 +172,7 @@ impl ChangeMap {
     /// [elements](ChangeMap::element) of this change and `values` together replace what `replaced`
     /// covers. `values` may include a tombstone; their times and put ids are ignored.
     ///
-    /// It needs an admin. Each node is asked once, and the change fails with
-    /// [`FailureCode::UnknownKind`] if the nodes are older than 0.1.3.
+    /// It needs an admin. Each node is asked once.
     pub fn restore(mut self, replaced: &Context, values: Vec<Version>) -> ChangeMap {
         self.restored = Some((replaced.clone(), values));
         self
@@ -222,8 +221,7 @@ impl ChangeMap {
     }
 
     /// Fails with [`FailureCode::Context`] unless the key still has this
-    /// [tag](crate::Fetched::tag). It needs the feature `one_life`, and is refused together with
-    /// [`restore`](ChangeMap::restore).
+    /// [tag](crate::Fetched::tag). It is refused together with [`restore`](ChangeMap::restore).
     ///
     /// Only the [leader](ChangeMap::at_leader) checks the tag, after it has read a majority. So
     /// unlike with a conditional put, two writers can pass across regions or in a failover.
@@ -233,7 +231,7 @@ impl ChangeMap {
     }
 
     /// Lets the change follow all writes that the [leader](ChangeMap::at_leader) has, instead of
-    /// being merged with them or dropped as a late one. Nodes before 0.1.7 ignore this.
+    /// being merged with them or dropped as a late one.
     ///
     /// It fails with [`FailureCode::Context`] if the life that was read has ended, or if an
     /// incremented field has no quantity. It treats the unread elements of a replaced field as
@@ -244,7 +242,7 @@ impl ChangeMap {
     }
 
     /// Says what a [rewrite](ChangeMap::rewrite) or an [ordered](ChangeMap::in_order) change does
-    /// if its fields have changed since the read. Nodes before 0.1.8 ignore this.
+    /// if its fields have changed since the read.
     ///
     /// Before `late_from`, the client neither repeats the change nor reports an unknown outcome.
     /// Afterwards, the change fails with [`FailureCode::Context`] instead of replacing an unread
@@ -341,18 +339,10 @@ impl ChangeMap {
     async fn complete(&mut self, deadline: Instant) -> Result<(), Error> {
         check_key(&self.bucket, &self.key)?;
         self.inner.ensure_founded(deadline).await?;
-        self.inner.ensure_enabled(Feature::Data, deadline).await?;
         self.lifetime.check().map_err(|error| Error::refused(FailureCode::Invalid, error))?;
-        let has_lifetime = self.lifetime != Lifetime::OfBucket || self.is_window;
-        if has_lifetime || self.delivery == Some(Delivery::Once) {
-            self.inner.ensure_enabled(Feature::Counters, deadline).await?;
-        }
-        if self.expected_tag.is_some() {
-            if self.restored.is_some() {
-                let message = "a restore cannot expect a tag: leave out one of them";
-                return Err(Error::refused(FailureCode::Invalid, message));
-            }
-            self.inner.ensure_enabled(Feature::OneLife, deadline).await?;
+        if self.expected_tag.is_some() && self.restored.is_some() {
+            let message = "a restore cannot expect a tag: leave out one of them";
+            return Err(Error::refused(FailureCode::Invalid, message));
         }
         if self.context.is_none() && (self.clears || !self.replaced.is_empty()) {
             if self.retry {
@@ -416,9 +406,7 @@ impl ChangeMap {
                 sent = self.send_with_new_id(deadline).await;
             }
             // A change without an id needs no clock.
-            let lacks_time = is_refusal(&sent, FailureCode::ChangeTime)
-                && self.restored.is_none()
-                && self.inner.view().features().is_enabled(Feature::Counters);
+            let lacks_time = is_refusal(&sent, FailureCode::ChangeTime) && self.restored.is_none();
             if !is_refusal(&sent, FailureCode::MapBusy) && !lacks_time {
                 return sent;
             }
@@ -460,17 +448,11 @@ impl ChangeMap {
         delivery: Delivery,
         deadline: Instant,
     ) -> Result<Stored, Error> {
-        let (view, partition) = (self.inner.view(), self.partition());
-        let is_edit = self.restored.is_none() && view.features().is_enabled(Feature::Counters);
-        let is_replaced = |field: &str| self.clears || self.replaced.contains(field);
+        let partition = self.partition();
         let replaces = self.clears || !self.replaced.is_empty();
         let has_life = |MapContext(seen): &&MapContext| MapLife::of(&seen.token.context).is_open();
         let seen = self.context.as_ref().filter(|seen| replaces || has_life(seen));
-        let covered = seen.map(|MapContext(seen)| match is_edit {
-            true => seen.token.clone(),
-            // Nodes of 0.1.2 do not read the body.
-            false => seen.covering(is_replaced),
-        });
+        let covered = seen.map(|MapContext(seen)| &seen.token);
         let body = seen.filter(|_| !self.clears).map(|seen| seen.0.replacing(&self.replaced));
         let mut body = body.map(|replaced| replaced.encode()).unwrap_or_default();
         // If all clients count at one replica, it has one tally, and its quantities are current.
@@ -482,7 +464,7 @@ impl ChangeMap {
         }
         let routing = Routing {
             target: target(partition),
-            preferred: covered.as_ref().and_then(|token| token.fastest),
+            preferred: covered.and_then(|token| token.fastest),
             retry: match delivery {
                 _ if self.restored.is_some() => RetryPolicy::Once,
                 Delivery::Once => RetryPolicy::AtMostOnce,
@@ -497,7 +479,7 @@ impl ChangeMap {
             bucket: self.bucket.clone(),
             key: self.key.clone().into(),
             id,
-            covered: covered.map(|token| token.encode()).unwrap_or_default().into(),
+            covered: covered.map(ContextToken::encode).unwrap_or_default().into(),
             elements: self.elements.clone(),
             w: self.w,
             dw: self.dw,
@@ -535,11 +517,10 @@ impl ChangeMap {
                     restore.is_default = self.is_default;
                     Frame::new(&restore, body.clone())
                 }
-                None if is_edit => Frame::new(&message, body.clone()),
-                None => Frame::new(&message.change, body.clone()),
+                None => Frame::new(&message, body.clone()),
             }
         };
-        let read = |frame: &Frame| if is_edit { read_edit(frame) } else { put::read(frame) };
+        let read = if self.restored.is_some() { put::read } else { read_edit };
         let stored = self.inner.call(routing, request, read).await;
         if late_from.is_some() && is_refusal(&stored, FailureCode::Context) {
             // After a jump of the clocks, each change would be late.

@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    AttemptTimes, Conflict, ContextError, ContextToken, Digest, FailureCode, Feature, Frame,
-    FullPutWith, Hops, Lifetime, Outcome, PutId, PutReply, PutWith, display_dot, value_hash,
+    AttemptTimes, Conflict, ContextError, ContextToken, Digest, FailureCode, Frame, Hops, Lifetime,
+    Outcome, PutId, PutReply, PutWith, display_dot, value_hash,
 };
 use dynkv_ring::{NodeId, Position};
 use dynkv_vclock::Dot;
@@ -104,17 +104,7 @@ impl Write {
         inner.ensure_founded(deadline).await.map_err(failed)?;
         let (lifetime, if_tag) = (self.lifetime, self.if_tag);
         let is_plain = lifetime == Lifetime::OfBucket && if_tag.is_none();
-        if !is_plain {
-            lifetime.check().map_err(|error| Error::refused(FailureCode::Invalid, error))?;
-            inner.ensure_enabled(Feature::Data, deadline).await.map_err(failed)?;
-        }
-        // Without the feature there are no touches, and older nodes do not know this lifetime.
-        let lifetime = match lifetime {
-            Lifetime::KeptMs(ms) if !inner.view().features().is_enabled(Feature::Counters) => {
-                Lifetime::UntilMs(ms)
-            }
-            lifetime => lifetime,
-        };
+        lifetime.check().map_err(|error| Error::refused(FailureCode::Invalid, error))?;
         let view = inner.view();
         let partition = position.partition(view.ring().partitions());
         // The coordinator gives such a write a timestamp or a life, or finds the key absent again.
@@ -126,13 +116,7 @@ impl Write {
         }
         let (mut repeat_after, mut is_repeated) = (None, false);
         let (preferred, retry) = match if_tag {
-            Some(_) if inner.view().features().is_enabled(Feature::Resilience) => {
-                (None, RetryPolicy::Promised)
-            }
-            // Other nodes would forward the write to this one.
-            Some(_) => {
-                (inner.view().ring().homes(partition).first().copied(), RetryPolicy::Conditional)
-            }
+            Some(_) => (None, RetryPolicy::Promised),
             None => (preferred.filter(|_| !self.is_at_leader), RetryPolicy::Put),
         };
         // Two leaders of a key delay each other.
@@ -184,12 +168,11 @@ impl Write {
                 }
             });
             let times = own.into_iter().chain(self.times).reduce(AttemptTimes::earliest);
-            let times = times.filter(|_| view.features().is_enabled(Feature::Data));
             if is_plain && times.is_none() {
                 return Frame::new(&message, value.clone());
             }
-            let request = PutWith { put: message.clone(), lifetime, if_tag };
-            Frame::new(&FullPutWith::new(request, times), value.clone())
+            let request = PutWith { put: message.clone(), lifetime, if_tag, times };
+            Frame::new(&request, value.clone())
         };
         // The nodes name the put id in their logs, too.
         let span = tracing::debug_span!("put", %put_id);
@@ -313,8 +296,8 @@ macro_rules! write_settings {
             }
 
             /// For a gateway: the write carries out an attempt of a caller that may repeat it
-            /// elsewhere. The nodes then refuse it if it is late. Needs the feature `data`, and
-            /// nodes of 0.1.4 or later. Default: only this client repeats the write.
+            /// elsewhere. The nodes then refuse it if it is late. Default: only this client
+            /// repeats the write.
             pub fn attempt_times(mut self, times: AttemptTimes) -> $type {
                 self.0.times = Some(times);
                 self
@@ -469,8 +452,7 @@ pub struct Stored {
     /// The second copy can appear as a sibling, even after the value was overwritten.
     pub possible_duplicate: bool,
     /// The new quantity of each field that a change has incremented, as its coordinator sees it.
-    /// `None` for a field [without a quantity](dynkv_proto::Field::quantity). Empty until the
-    /// feature `counters` is enabled.
+    /// `None` for a field [without a quantity](dynkv_proto::Field::quantity).
     pub quantities: BTreeMap<String, Option<i64>>,
 }
 

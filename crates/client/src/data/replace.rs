@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 
-use dynkv_proto::{ContextToken, Digest, FailureCode, Feature, parse_dot};
+use dynkv_proto::{ContextToken, Digest, FailureCode, parse_dot};
 use tokio::time::Instant;
 
 use crate::data::put::Write;
@@ -187,7 +187,6 @@ impl Replace {
     /// The write that follows this read.
     fn plan(&self, current: &Fetched) -> Result<Write, ReplaceError> {
         let (mut write, view) = (self.write.clone(), self.write.inner.view());
-        let nodes_check = view.features().is_enabled(Feature::Data);
         let is_done =
             write.retry && current.siblings.iter().any(|it| Some(it.put_id) == write.put_id);
         let holds = self.condition.as_ref().is_none_or(|holds| {
@@ -195,11 +194,11 @@ impl Replace {
         });
         // After a successful first attempt the condition cannot hold any more. Only the nodes know
         // of a delete, or of a value that was replaced since.
-        if !holds && write.retry && nodes_check {
+        if !holds && write.retry {
             write.if_tag = Some(NO_TAG);
             return Ok(write);
         }
-        if !holds && !is_done {
+        if !holds {
             return Err(ReplaceError::Unmet(current.clone().into()));
         }
         if self.takes_context() {
@@ -223,7 +222,6 @@ impl Replace {
         // A write with a tag replaces all values. One that is meant to leave some cannot have it.
         let all = &current.siblings;
         if self.condition.is_some()
-            && nodes_check
             && write.context.as_ref().map_or(0, |it| covered(all.iter(), it)) == all.len()
         {
             write.if_tag.get_or_insert_with(|| current.tag());

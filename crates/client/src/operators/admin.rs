@@ -395,9 +395,7 @@ impl CreateCluster {
 #[must_use = "a change is only proposed when it is awaited"]
 pub struct Propose {
     inner: Arc<Inner>,
-    pub(crate) recipient: Recipient,
-    /// Whether it comes from the deprecated `Client::found`.
-    pub(crate) founds: bool,
+    recipient: Recipient,
     change: Change,
     nodes: Vec<NodeInfo>,
     expect: Option<Digest>,
@@ -408,15 +406,7 @@ into_future!(Propose -> Entry);
 
 impl Propose {
     pub(crate) fn new(inner: Arc<Inner>, change: Change, nodes: Vec<NodeInfo>) -> Propose {
-        Propose {
-            inner,
-            recipient: Recipient::AnyNode,
-            founds: false,
-            change,
-            nodes,
-            expect: None,
-            timeout: None,
-        }
+        Propose { inner, recipient: Recipient::AnyNode, change, nodes, expect: None, timeout: None }
     }
 
     /// Sends the change to this node. Default: any member.
@@ -433,10 +423,7 @@ impl Propose {
     }
 
     async fn run(self) -> Result<Entry, Error> {
-        let Propose { inner, recipient, founds, change, nodes, expect, timeout } = self;
-        if founds && let Change::Create(founding) = change {
-            return crate::compat::found(inner, recipient, founding, nodes, timeout).await;
-        }
+        let Propose { inner, recipient, change, nodes, expect, timeout } = self;
         let entries = commit(&inner, &recipient, vec![change], nodes, expect, timeout).await?;
         entries.into_iter().next().ok_or_else(|| Error::Unknown {
             code: None,

@@ -16,8 +16,8 @@ impl Client {
     /// Asks a node for the requests of each bucket that it has received in the last seconds.
     ///
     /// # Errors
-    /// [`Error`] if the node does not answer within `timeout` or is older than 0.1.3, or if this
-    /// client is limited to some buckets.
+    /// [`Error`] if the node does not answer within `timeout`, or if this client is limited to some
+    /// buckets.
     pub async fn bucket_load(
         &self,
         node: NodeId,
@@ -30,8 +30,8 @@ impl Client {
     /// `buckets`, or without any, those of all buckets that this client may read.
     ///
     /// # Errors
-    /// [`Error`] if the node does not answer within `timeout` or is older than 0.1.3, or if this
-    /// client may not read one of `buckets`.
+    /// [`Error`] if the node does not answer within `timeout`, or if this client may not read one
+    /// of `buckets`.
     pub async fn key_load(
         &self,
         node: NodeId,

@@ -1,7 +1,6 @@
 //! Requests that take snapshots and stores off a node.
 //!
-//! All but [`Client::stores_aside`] need an admin's certificate. A node before 0.1.3 refuses each
-//! of them with the code `UnknownKind`.
+//! All but [`Client::stores_aside`] need an admin's certificate.
 
 use std::time::Duration;
 

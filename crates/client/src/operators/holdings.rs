@@ -4,10 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynkv_proto::{
-    Answer, Basis, FailureCode, FormerQuorums, Holding, HoldingReply, Holdings, Redundancy, Status,
-    Transfers,
-};
+use dynkv_proto::{Answer, Basis, FormerQuorums, Holding, HoldingReply, Holdings};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -61,7 +58,7 @@ impl Client {
     pub async fn rules_out_former_quorums(&self, bucket: &str, timeout: Duration) -> Answer {
         let view = self.view();
         let former = FormerQuorums::fold(view.history(), view.membership());
-        if former.stages() == 0 {
+        if former.is_empty() {
             return Answer::Yes;
         }
         // Usually the first two replies vouch for all members, and a silent one delays nothing.
@@ -69,16 +66,20 @@ impl Client {
         let basis = Basis::of(view.history(), view.buckets());
         let until = deadline(&self.inner, Some(timeout));
         let ask = async |node: &NodeId| {
-            ask_node(&self.inner, &Recipient::Node(*node), until, Read, &Holding::of([])).await
+            let to = Recipient::Node(*node);
+            (*node, ask_node(&self.inner, &to, until, Read, &Holding::of([])).await)
         };
         let mut replies = FuturesUnordered::from_iter(members.iter().map(ask));
         let mut lagging = members.clone();
-        while let Some(reply) = replies.next().await {
+        while let Some((sender, reply)) = replies.next().await {
             let reply = reply.ok().filter(|reply| reply.has_members_of(view.digest(), &basis));
             let Some(laggards) = reply.and_then(|reply| reply.laggards) else { continue };
             lagging.retain(|node| laggards.iter().any(|(laggard, _)| laggard == node));
-            // A node always lists itself. But it cannot tell what a former disk has missed.
-            lagging.retain(|node| laggards.len() > 1 || former.stages_before_disk(node) > 0);
+            // A node that lists only itself is present. But it cannot tell what a former disk has
+            // missed.
+            if laggards.len() == 1 && former.stages_before_disk(&sender) == 0 {
+                lagging.retain(|node| *node != sender);
+            }
             if lagging.is_empty() {
                 return Answer::Yes;
             }
@@ -91,7 +92,7 @@ impl Client {
     /// The nodes that hold a partition now, as far as one node knows. While the partition moves,
     /// they differ from its home replicas on the ring.
     ///
-    /// `None` if no node tells it within `timeout`. Nodes before 0.1.5 do not.
+    /// `None` if no node tells it within `timeout`.
     pub async fn holders(&self, partition: PartitionId, timeout: Duration) -> Option<Vec<NodeId>> {
         (partition.0 < self.view().ring().partitions().get()).then_some(())?;
         let (request, until) = (Holding::of([partition.0]), deadline(&self.inner, Some(timeout)));
@@ -105,7 +106,7 @@ impl Client {
 async fn complete(inner: &Arc<Inner>, mut replies: Replies, timeout: Option<Duration>) -> Holdings {
     let holdings = combine(inner, &replies, timeout).await;
     let partitions = inner.view().ring().partitions().get();
-    let tells = |node: &NodeId| holdings.reply(node).is_some_and(|it| it.is_in_memory.is_some());
+    let tells = |node: &NodeId| holdings.reply(node).is_some();
     let lacks_some = holdings.iter().count() < partitions as usize;
     let Some(node) = replies.keys().copied().find(tells).filter(|_| lacks_some) else {
         return holdings;
@@ -135,27 +136,11 @@ pub(crate) async fn combine(
     Holdings::new(view.history(), view.membership().clone(), replies.clone())
 }
 
-/// Asks a node about its own partitions. One before 0.1.5 can only say whether any moves.
+/// Asks a node about its own partitions.
 pub(crate) async fn reply_of(
     inner: &Arc<Inner>,
     node: NodeId,
     until: Instant,
 ) -> Result<HoldingReply, Error> {
-    let to = Recipient::Node(node);
-    match ask_node(inner, &to, until, Read, &Holding::default()).await {
-        Err(error) if error.code() == Some(FailureCode::UnknownKind) => {}
-        answer => return answer,
-    }
-    // The history comes first, so that the other answers take it into account.
-    let status = ask_node(inner, &to, until, Read, &Status { reserved: 1 }).await?;
-    let transfers = ask_node(inner, &to, until, Read, &Transfers { reserved: 0 }).await?;
-    let mut reply = HoldingReply::default();
-    (reply.view, reply.is_serving) = (status.view, status.serving);
-    reply.is_placed = !transfers.misplaced;
-    match ask_node(inner, &to, until, Read, &Redundancy { spread_for: None }).await {
-        // Nodes before 0.1.2 know no refills.
-        Err(error) if error.code() == Some(FailureCode::UnknownKind) => {}
-        answer => reply.is_refilling = answer?.is_refilling,
-    }
-    Ok(reply)
+    ask_node(inner, &Recipient::Node(node), until, Read, &Holding::default()).await
 }

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_proto::{
-    DiffReply, Digest, Frame, FullInspectKeyReply, HealthReply, InspectKeyReply, RepairReply,
-    RepairStatusReply, Request, StopRepairReply, StopVerifyReply, TreesReply, VerifyReply,
-    VerifyStatusReply, VersionDetails,
+    DiffReply, Digest, Frame, HealthReply, InspectKeyReply, RepairReply, RepairStatusReply,
+    Request, StopRepairReply, StopVerifyReply, TreesReply, VerifyReply, VerifyStatusReply,
 };
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
@@ -203,20 +202,9 @@ impl InspectKey {
     }
 
     async fn run(self) -> Result<InspectKeyReply, Error> {
-        Ok(self.with_details().await?.0)
-    }
-
-    /// Sends the request, and also returns which versions expire or are elements of a map.
-    ///
-    /// # Errors
-    /// [`Error`] if the node does not answer, or refuses.
-    pub async fn with_details(self) -> Result<(InspectKeyReply, Vec<VersionDetails>), Error> {
         let InspectKey { inner, recipient, bucket, key, timeout } = self;
-        let request = dynkv_proto::FullInspectKey { bucket, key: key.into() };
-        let FullInspectKeyReply { node, home, states, damaged, incarnation, details } =
-            ask_node(&inner, &recipient, deadline(&inner, timeout), RetryPolicy::Read, &request)
-                .await?;
-        Ok((InspectKeyReply { node, home, states, damaged, incarnation }, details))
+        let request = dynkv_proto::InspectKey { bucket, key: key.into() };
+        ask_node(&inner, &recipient, deadline(&inner, timeout), RetryPolicy::Read, &request).await
     }
 }
 

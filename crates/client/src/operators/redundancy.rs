@@ -26,7 +26,7 @@ impl Client {
         node: NodeId,
         timeout: Duration,
     ) -> Result<RedundancyReply, Error> {
-        let request = Redundancy { spread_for: None };
+        let request = Redundancy { reserved: () };
         ask_node(
             &self.inner,
             &Recipient::Node(node),
@@ -40,7 +40,7 @@ impl Client {
     /// Asks a node how much it keeps because members are absent, and how fast its data grows.
     ///
     /// # Errors
-    /// [`Error`] if the node does not answer within `timeout`, or is older than 0.1.3.
+    /// [`Error`] if the node does not answer within `timeout`.
     pub async fn disk_use(&self, node: NodeId, timeout: Duration) -> Result<DiskUseReply, Error> {
         let (to, until) = (Recipient::Node(node), deadline(&self.inner, Some(timeout)));
         ask_node(&self.inner, &to, until, RetryPolicy::Read, &DiskUse::default()).await
@@ -49,7 +49,7 @@ impl Client {
     /// Asks a node for a page of the records that it stores in a partition.
     ///
     /// # Errors
-    /// [`Error`] if the node does not answer in time, or is older than 0.1.7.
+    /// [`Error`] if the node does not answer in time.
     pub async fn inspect_partition(
         &self,
         node: NodeId,
@@ -63,7 +63,7 @@ impl Client {
     /// earlier reply, asks how far that run has come. Needs an admin.
     ///
     /// # Errors
-    /// [`Error`] if the node does not answer within `timeout`, or is older than 0.1.6.
+    /// [`Error`] if the node does not answer within `timeout`.
     pub async fn compact(
         &self,
         node: NodeId,

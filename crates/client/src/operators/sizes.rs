@@ -17,7 +17,7 @@ impl Client {
     /// the whole cluster.
     ///
     /// # Errors
-    /// [`Error`] if the node does not answer within `timeout`, or is older than 0.1.3.
+    /// [`Error`] if the node does not answer within `timeout`.
     pub async fn bucket_sizes(
         &self,
         node: NodeId,

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use dynkv_proto::{AttemptTimes, Feature};
+use dynkv_proto::AttemptTimes;
 use dynkv_ring::PartitionId;
 use tokio::time::Instant;
 
@@ -89,9 +89,7 @@ impl Inner {
         {
             let (mut sample, pause) =
                 (self.time.lock(), if is_known { REFRESH } else { ASK_AGAIN });
-            if sample.asked_at.is_some_and(|at| at.elapsed() < pause)
-                || !self.view().features().is_enabled(Feature::Data)
-            {
+            if sample.asked_at.is_some_and(|at| at.elapsed() < pause) {
                 return;
             }
             sample.asked_at = Some(Instant::now());

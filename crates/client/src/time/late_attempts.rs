@@ -75,7 +75,7 @@ impl Client {
     /// Tells a node of the beginning or the end of an emptying, or asks whether it may go on.
     ///
     /// # Errors
-    /// [`Error`] if the node does not answer within `timeout`, or is older than 0.1.7.
+    /// [`Error`] if the node does not answer within `timeout`.
     pub async fn track_emptying(
         &self,
         node: NodeId,

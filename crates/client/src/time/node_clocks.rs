@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Clock, Digest, Feature, Frame, FullClockReply};
+use dynkv_proto::{Clock, ClockReply, Digest, Frame};
 use dynkv_ring::PartitionId;
 use tokio::time::Instant;
 
@@ -21,14 +21,13 @@ impl Client {
     /// expire until then are gone, also if the clock of one machine is wrong.
     ///
     /// `None` if the node that answered does not know the time, because it has not reached another
-    /// machine since its start, or if it is older than dynkv 0.1.3.
+    /// machine since its start.
     ///
     /// # Errors
-    /// [`Error`] if no node answers within `timeout`, or the feature `data` is not enabled.
+    /// [`Error`] if no node answers within `timeout`.
     pub async fn passed_ms(&self, timeout: Duration) -> Result<Option<u64>, Error> {
         let (inner, deadline) = (&self.inner, deadline(&self.inner, Some(timeout)));
         inner.ensure_founded(deadline).await?;
-        inner.ensure_enabled(Feature::Data, deadline).await?;
         Ok(inner.clock(PartitionId(0), deadline).await?.passed_ms)
     }
 
@@ -40,8 +39,7 @@ impl Client {
 
     /// Asks a node for the time, unless that was done a moment ago. Waits at most 250 ms.
     ///
-    /// The time stays unknown without the feature `data`, with nodes before 0.1.4, and while the
-    /// clocks that the node has heard do not agree.
+    /// The time stays unknown while the clocks that the node has heard do not agree.
     pub async fn learn_time(&self) {
         self.inner.learn_time().await;
     }
@@ -59,7 +57,7 @@ impl Inner {
         &self,
         partition: PartitionId,
         deadline: Instant,
-    ) -> Result<FullClockReply, Error> {
+    ) -> Result<ClockReply, Error> {
         let known = [None, Some(partition)].into_iter().find_map(|key| {
             self.told.lock().get(&key).filter(|(_, at)| at.elapsed() < AGE_MAX).cloned()
         });
@@ -82,7 +80,7 @@ impl Inner {
         target: Target,
         partition: PartitionId,
         deadline: Instant,
-    ) -> Result<FullClockReply, Error> {
+    ) -> Result<ClockReply, Error> {
         let routing = Routing {
             target,
             preferred: None,
@@ -93,9 +91,8 @@ impl Inner {
             trace: None,
         };
         let frame = Frame::new(&Clock { partition: partition.0 }, Bytes::new());
-        let read = |frame: &Frame| {
-            Ok(Answer::new(read_reply::<FullClockReply>(frame)?, Digest::default()))
-        };
+        let read =
+            |frame: &Frame| Ok(Answer::new(read_reply::<ClockReply>(frame)?, Digest::default()));
         self.call(routing, |_, _: &Attempts| frame.clone(), read).await
     }
 }

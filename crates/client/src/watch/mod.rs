@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use dynkv_proto::{CursorToken, FailureCode, Feature, KEY_BYTES_MAX};
+use dynkv_proto::{CursorToken, FailureCode, KEY_BYTES_MAX};
 use tokio::time::{Instant, sleep_until};
 
 use self::cursor::Pacer;
@@ -167,7 +167,6 @@ impl Watch {
         self.check()?;
         let deadline = Instant::now() + self.inner.options.timeout;
         self.inner.ensure_founded(deadline).await?;
-        self.inner.ensure_enabled(Feature::Data, deadline).await?;
         let (inner, bucket, prefix) =
             (self.inner.clone(), self.bucket.clone(), self.prefix.clone());
         let scope = Arc::new(Scope { inner, bucket, prefix });

@@ -193,7 +193,7 @@ impl Source {
             partitions: offer.partitions.clone(),
             log: offer.log,
             position: place.position,
-            list_from: None,
+            reserved: (),
             wait_ms: wait.as_millis() as u32,
         };
         Some(poll(scope.inner.clone(), self.node, request, reads_done).boxed())

@@ -503,7 +503,7 @@ async fn status_and_metrics_come_from_the_named_node() {
                     warnings: Vec::new(),
                     certificate_expiry_s: None,
                     ca_expiry_s: None,
-                    features: Default::default(),
+                    level: Default::default(),
                 };
                 Some(Reaction::Answer(Frame::new(&reply, Bytes::new())))
             }

@@ -51,6 +51,7 @@ async fn request_reaches_the_named_node_with_its_options() {
             states: vec![],
             damaged: vec![],
             incarnation: 7,
+            details: vec![],
         }),
         kinds::REPAIR_STATUS => answer(&RepairStatusReply { node: me, run: None }),
         kinds::VERIFY_STATUS => answer(&VerifyStatusReply { node: me, run: None }),

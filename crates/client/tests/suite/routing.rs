@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_client::proto::{
-    ChangeId, EditMap, Failure, FailureCode, Feature, FeatureChange, Frame, GetReply, Outcome,
-    PutId, PutReply, Unread, kinds,
+    ChangeId, EditMap, Failure, FailureCode, Frame, GetReply, Outcome, PutId, PutReply, Unread,
+    kinds,
 };
 use dynkv_client::ring::{Change, Layout, Member, NodeId};
 use dynkv_client::{Client, Context, Error, Options};
@@ -62,7 +62,7 @@ async fn near_replica_is_asked_first_and_leads() {
     let zone = |id: NodeId| Change::Place { node: id, zone: id.to_string(), host: String::new() };
     let nodes = [1, 2, 3].map(node);
     let regions = Layout::Regions(nodes.map(|id| (id.to_string(), id.to_string())).into());
-    let changes = Feature::known().map(Feature::to_change).chain(nodes.map(zone));
+    let changes = nodes.map(zone).into_iter();
     for (time, change) in (2..).zip(changes.chain(regions.to_change())) {
         cluster.with(|shared| add(&mut shared.history, time, change));
     }
@@ -208,10 +208,6 @@ async fn puts_are_retried_only_where_safe() {
 async fn repetition_is_refused_like_its_first_attempt_but_replaces_nothing_unread() {
     for (first, repeated) in [(Unread::Refuse, Unread::Refuse), (Unread::Replace, Unread::Keep)] {
         let cluster = FakeCluster::founded(3).await;
-        for (time, feature) in (2..).zip([Feature::Data, Feature::Counters]) {
-            let change = FeatureChange::from(feature).to_change();
-            cluster.with(|shared| add(&mut shared.history, time, change));
-        }
         let leader = cluster.homes("b", b"k")[0];
         cluster.script(leader, |frame| (frame.kind == kinds::EDIT_MAP).then_some(Reaction::Die));
         let client = cluster.client().await;

@@ -100,7 +100,10 @@ impl FakeCluster {
     pub(crate) fn create(&self) {
         let founding = self.founding();
         self.endpoints.values().for_each(|endpoint| endpoint.set_founding(founding.id));
-        self.with(|shared| add(&mut shared.history, 1, Change::Create(founding)));
+        let features = dynkv_proto::Feature::known().map(|feature| feature.to_change());
+        for change in [Change::Create(founding)].into_iter().chain(features) {
+            self.with(|shared| add(&mut shared.history, 1, change));
+        }
     }
 
     /// Starts a node on a new port. Increments its boot counter.
@@ -318,6 +321,8 @@ pub(crate) fn found(get: &Get, view: Digest, values: &[&'static str]) -> Frame {
             view,
             coordinator: None,
             trace: Vec::new(),
+            concurrent_delete: false,
+            expiry: None,
         },
         body.into(),
     )

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dynkv_net::slack::set_slack;
 use dynkv_net::{
-    CallError, Class, Connection, Endpoint, Expect, Handler, Options, PeerName, Responder, Role,
-    SilenceWatch,
+    CallError, Class, Connection, Endpoint, Expect, Handler, Liveness, Options, PeerName,
+    Responder, Role,
 };
 use dynkv_proto::{FailureCode, Frame};
 use tokio::sync::oneshot;
@@ -107,8 +107,9 @@ async fn node_is_not_silent_while_uploads_wait() {
         let _held = requests.recv().await.unwrap();
         // The second upload has been taken by now, and waits for its turn.
         tokio::task::yield_now().await;
-        let mut watch = SilenceWatch::new(&connection);
-        assert!(!watch.check().await);
+        let watch = connection.watch();
+        let silent = watch.until(|liveness| liveness >= Liveness::Silent);
+        assert!(tokio::time::timeout(Duration::from_secs(1), silent).await.is_err());
     };
     tokio::select! {
         _ = async { tokio::join!(upload(), upload()) } => panic!("the uploads have ended"),
@@ -135,7 +136,10 @@ async fn blocked_node_is_silent_and_gets_no_late_request() {
     let released = std::sync::Mutex::new(released);
     let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
     let handler = move |_: &Arc<PeerName>, frame: Frame, responder: Responder| {
-        tell.send(frame.body.clone()).unwrap();
+        // The probes of the watch have no body.
+        if !frame.body.is_empty() {
+            tell.send(frame.body.clone()).unwrap();
+        }
         let _ = released.lock().unwrap().recv();
         responder.send(frame);
     };
@@ -155,14 +159,14 @@ async fn blocked_node_is_silent_and_gets_no_late_request() {
     let (_client, connection) = connect(&cluster, &endpoint.await.unwrap()).await;
     set_slack(Duration::ZERO);
 
-    let watch = SilenceWatch::new(&connection);
+    let watch = connection.watch();
     let first = begin(&connection);
     assert_eq!(told.recv().await.unwrap(), "x");
-    assert!(!watch.is_silent());
 
-    let watch = SilenceWatch::new(&connection);
     let late = connection.call(Class::Foreground, request("late"), Duration::from_millis(1)).await;
-    assert!(late.unwrap_err().is_not_sent() && watch.is_silent());
+    assert!(late.unwrap_err().is_not_sent());
+    let silent = watch.until(|liveness| liveness >= Liveness::Silent);
+    tokio::time::timeout(LONG, silent).await.unwrap();
 
     drop(release);
     first.await.unwrap().unwrap();

@@ -269,21 +269,11 @@ async fn caller_of_another_version_learns_both_versions() {
     let cluster = Cluster::new();
     let node = cluster.node("n1", Options::default(), echo);
     let issued = cluster.issue(&client_name(Role::Reader));
-    for (alpn, lanes, theirs) in [(b"dynkv/2", 0, "dynkv/2"), (b"dynkv/1", 2, "dynkv 0.1.0")] {
-        let (_endpoint, connection) = raw_connect(node.addr(), Some(&issued), alpn).await.unwrap();
-        let mut streams = Vec::new();
-        for lane in 0..lanes {
-            let (mut send, recv) = connection.open_bi().await.unwrap();
-            send.write_all(&[lane]).await.unwrap();
-            streams.push((send, recv));
-        }
-        let said = tokio::time::timeout(LONG, connection.closed()).await.unwrap().to_string();
-        let ours = env!("CARGO_PKG_VERSION");
-        assert!(
-            said.contains(&format!("{ours} (dynkv/1), its caller {theirs}: upgrade")),
-            "{said}"
-        );
-    }
+    let (_endpoint, connection) =
+        raw_connect(node.addr(), Some(&issued), b"dynkv/2").await.unwrap();
+    let said = tokio::time::timeout(LONG, connection.closed()).await.unwrap().to_string();
+    let ours = env!("CARGO_PKG_VERSION");
+    assert!(said.contains(&format!("{ours} (dynkv/1), its caller dynkv/2: upgrade")), "{said}");
 }
 
 /// Peers of other releases rely on these bytes.

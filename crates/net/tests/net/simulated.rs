@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dynkv_net::socket::{AsyncUdpSocket, RecvMeta, TokioRuntime, Transmit, UdpPoller};
 use dynkv_net::{
-    CallError, Class, ConnectError, Connection, Endpoint, Expect, Identity, Options, PeerName,
-    Role, SilenceWatch,
+    CallError, Class, ConnectError, Connection, Endpoint, Expect, Identity, Liveness, Options,
+    PeerName, Role,
 };
 use tokio::time::Instant;
 
@@ -303,9 +303,10 @@ async fn connect_fails_exactly_at_its_timeout() {
 
 /// How long after a request the node is taken for silent. `None` if it answers first.
 async fn silence(connection: &Connection) -> Option<Duration> {
-    let mut watch = SilenceWatch::new(connection);
+    let begun = Instant::now();
+    let watch = connection.watch();
     tokio::select! {
-        silent = watch.silent() => Some(silent),
+        _ = watch.until(|liveness| liveness >= Liveness::Silent) => Some(begun.elapsed()),
         Ok(()) = ask(connection, Duration::from_secs(5)) => None,
     }
 }

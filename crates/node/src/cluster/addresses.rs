@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use dynkv_proto::NodeInfo;
+use dynkv_proto::{NodeInfo, TooOld};
 use dynkv_ring::NodeId;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -59,6 +59,11 @@ impl Addresses {
         self.lock().get(id).cloned()
     }
 
+    /// Checks the release that a node has announced last, also in an earlier run of this one.
+    pub(crate) fn check_release(&self, id: &NodeId) -> Result<(), TooOld> {
+        self.lock().get(id).map_or(Ok(()), NodeInfo::check_release)
+    }
+
     /// Whether another node has the same address as this one, apart from the port.
     pub(crate) fn is_on_this_machine(&self, id: &NodeId) -> bool {
         let host = |info: &NodeInfo| info.address.rsplit_once(':').map(|(host, _)| host.to_owned());
@@ -79,6 +84,13 @@ impl Addresses {
     /// Merges addresses that nodes have announced by gossip. They replace known ones also if the
     /// boot counters are equal, because gossip has determined the latest announcement of each node.
     pub(crate) fn update(&self, others: Vec<NodeInfo>) {
+        for other in &others {
+            if let Err(too_old) = other.check_release()
+                && self.get(&other.id).as_ref() != Some(other)
+            {
+                tracing::warn!("{too_old}");
+            }
+        }
         self.change(others, |known, other| known.boot <= other.boot && known != other);
     }
 

@@ -4,7 +4,7 @@
 //! is answered, and never expires.
 
 use bytes::Bytes;
-use dynkv_proto::{Blob, Failure, FailureCode, NodeInfo, Round};
+use dynkv_proto::{Blob, Failure, FailureCode, Features, NodeInfo, Round};
 use dynkv_ring::{FoundingId, History, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -130,7 +130,8 @@ impl Cluster {
         if record.promised != attempt {
             return Ok(record.promised);
         }
-        let founding = decode(&history)?.founding().map(|founding| founding.id);
+        let founding =
+            decode(&history).and_then(check_floor)?.founding().map(|founding| founding.id);
         let founding = founding.ok_or_else(|| invalid("the history has no founding".into()))?;
         record.accepted = Some(Accepted { attempt, participants, founding, history });
         self.store(&record).await?;
@@ -179,7 +180,7 @@ impl Cluster {
             self.change_search(|search| search.conflict = Some((peer, theirs)));
             return Err(Failure::not_done(FailureCode::Founded, self.unfounded().to_string()));
         }
-        self.enter(history).await.map_err(|error| storage(self, error))?;
+        self.enter(check_floor(history)?).await.map_err(|error| storage(self, error))?;
         Ok(true)
     }
 
@@ -295,6 +296,12 @@ fn describe_seeds(silent: &[(String, String)]) -> String {
 
 fn decode(history: &Blob) -> Result<History, Failure> {
     History::from_bytes(history).map_err(|error| invalid(error.to_string()))
+}
+
+/// Refuses a cluster that lacks features. Once stored, its history would need a migration.
+fn check_floor(history: History) -> Result<History, Failure> {
+    let features = Features::fold(&history);
+    features.check_floor().map(|()| history).map_err(|error| invalid(error.to_string()))
 }
 
 fn invalid(message: String) -> Failure {

@@ -26,7 +26,7 @@ pub(crate) use self::{
     founding::{Committed, Promise},
     serving::OTHER_CA,
     state::{Cluster, HistoryError, carried_over},
-    stored_history::{HISTORY, merge_piece},
+    stored_history::{HISTORY, merge_piece, pieces},
     view::View,
 };
 pub use self::{

@@ -8,7 +8,7 @@ use std::sync::{
 use bytes::Bytes;
 use dynkv_net::RevocationList;
 use dynkv_partition::Disk;
-use dynkv_proto::{FeatureSet, NodeInfo};
+use dynkv_proto::{Level, NodeInfo};
 use dynkv_ring::{Departure, Entry, History};
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
@@ -89,8 +89,8 @@ pub(crate) struct Cluster {
     pub(crate) me: NodeInfo,
     /// The cluster's name, from the node's certificate.
     pub(crate) name: String,
-    /// Features of the protocol that this node knows.
-    pub(crate) knows: FeatureSet,
+    /// The highest level of the protocol that this node knows.
+    pub(crate) knows: Level,
     pub(super) storage: Arc<dyn Storage>,
     pub(super) view: RwLock<Arc<View>>,
     pub(super) removed: Mutex<Removed>,
@@ -118,7 +118,7 @@ impl Cluster {
         storage: Arc<dyn Storage>,
         name: String,
         mut me: NodeInfo,
-        knows: FeatureSet,
+        knows: Level,
     ) -> Result<Cluster, LoadError> {
         if disk::is_old(&*storage)? {
             return Err(LoadError::OldDisk { disk: me.disk });
@@ -294,7 +294,7 @@ impl Cluster {
     fn check_features(&self) {
         let view = self.view();
         let unknown: Vec<String> =
-            view.features.unknown_to(&self.knows).map(ToString::to_string).collect();
+            view.features.above(self.knows).map(ToString::to_string).collect();
         if !unknown.is_empty() && self.outdated.set(()).is_ok() {
             let reason = NotServing::Feature {
                 node: self.me.id,

@@ -1,15 +1,10 @@
 //! The membership history in the store: a base, and a *part* for each later change.
 //!
-//! Invariants:
-//!
-//! - The history is the union of the base and all parts.
-//! - A store has parts only if its base enables [`Feature::LongHistory`]. So a version that reads
-//!   only the base either has the whole history, or refuses to serve.
+//! Invariant: the history is the union of the base and all parts. The founding writes the base.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use dynkv_proto::Feature;
 use dynkv_ring::History;
 
 use crate::{
@@ -51,10 +46,6 @@ impl StoredHistory {
         view: &View,
         grown: &History,
     ) -> Result<(), StorageError> {
-        if !view.features.is_enabled(Feature::LongHistory) {
-            let base = grown.to_bytes().into();
-            return write_durably(storage, vec![(Space::Meta, HISTORY, Some(base))]).await;
-        }
         let key = [PARTS, &self.next_part.to_be_bytes()].concat().into();
         let part = grown.missing_from(&view.history).to_bytes().into();
         write_durably(storage, vec![(Space::Meta, key, Some(part))]).await?;
@@ -64,7 +55,7 @@ impl StoredHistory {
 }
 
 /// The keys and values of the base and the parts, in this order.
-pub(super) fn pieces(storage: &dyn Storage) -> Result<Vec<(Bytes, Bytes)>, StorageError> {
+pub(crate) fn pieces(storage: &dyn Storage) -> Result<Vec<(Bytes, Bytes)>, StorageError> {
     let mut pieces = Vec::new();
     storage.scan(Space::Meta, &HISTORY, &HISTORY, &mut |key, value| {
         pieces.push((key, value));

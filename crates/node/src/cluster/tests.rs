@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynkv_proto::{FailureCode, FeatureChange, FeatureSet, NodeInfo, Round};
+use dynkv_proto::{FailureCode, Feature, Level, NodeInfo, Round};
 use dynkv_ring::{Change, Entry, Founding, FoundingId, History, Member, PartitionCount};
 
 use crate::{
@@ -17,7 +17,7 @@ pub(crate) fn info(id: &str, boot: u64, disk: u64, address: &str) -> NodeInfo {
 }
 
 pub(crate) fn load(storage: &Arc<MemoryStorage>, me: NodeInfo) -> Cluster {
-    let knows = FeatureSet::known();
+    let knows = Level::LATEST;
     Cluster::load(storage.clone(), "test".into(), me, knows).expect("nothing unreadable is stored")
 }
 
@@ -54,6 +54,10 @@ fn raised_boot_counter_is_continued() {
 }
 
 fn founded(id: u64) -> History {
+    founded_at(id, Level::LATEST)
+}
+
+pub(crate) fn founded_at(id: u64, level: Level) -> History {
     let founding = Founding {
         id: FoundingId::new(id),
         cluster: "test".into(),
@@ -61,7 +65,11 @@ fn founded(id: u64) -> History {
         replicas: 1,
         members: vec![Member::new("n1".parse().expect("a good id"))],
     };
-    history(0, Change::Create(founding))
+    let mut founded = history(0, Change::Create(founding));
+    for feature in level.features() {
+        founded.merge(&history(feature.number.into(), feature.to_change())).expect("room");
+    }
+    founded
 }
 
 fn history(time: u64, change: Change) -> History {
@@ -76,7 +84,7 @@ async fn unknown_feature_refuses_requests_after_restart() {
     let storage: Arc<MemoryStorage> = Arc::default();
     let me = info("n1", 1, 1, "a:1");
     let with = |number, name: &str| {
-        let change = FeatureChange { number, name: name.into(), since: "9.0.0".into() }.to_change();
+        let change = Feature { number, name: name.into(), since: "9.0.0".into() }.to_change();
         history(number.into(), change)
     };
     let cluster = load(&storage, me.clone());
@@ -93,6 +101,19 @@ async fn unknown_feature_refuses_requests_after_restart() {
     assert_eq!(cluster.serving(&cluster.view()), Err(reason.clone()));
     drop(cluster);
     assert_eq!(load(&storage, me).refused(), Some(&reason));
+}
+
+#[tokio::test]
+async fn cluster_below_the_floor_is_not_entered() {
+    let me = info("n1", 1, 1, "a:1");
+    let cluster = load(&Arc::default(), me.clone());
+    let old = founded_at(7, Level(10));
+    cluster.promise(attempt(1)).await.expect("it is stored");
+    let accepted = cluster.accept(attempt(1), vec![me.clone()], old.to_bytes().into()).await;
+    for failure in [accepted.unwrap_err(), cluster.learn(me.id, old).await.unwrap_err()] {
+        assert!(failure.message.contains("missing: one_life"), "{failure}");
+    }
+    assert_eq!(cluster.founding(), None);
 }
 
 fn attempt(number: u64) -> Round {

@@ -84,8 +84,8 @@ impl View {
 
     fn of(history: History, membership: Membership) -> View {
         let buckets = Buckets::fold(&membership);
-        let features = Features::fold(&membership);
-        let hosts = quorum_hosts(&membership, &features);
+        let features = Features::fold(&history);
+        let hosts = quorum_hosts(&membership);
         let digest = Digest(u128::from_be_bytes(history.digest()));
         let recoveries = Recoveries::fold(&history);
         let layouts = membership.other_entries().iter().filter_map(|it| Layout::of(it.change()));

@@ -67,7 +67,7 @@ pub(super) async fn forward<R: Coordinated>(
             Err(PeerError::Refused(refusal))
                 if conditional.is_some()
                     && (!homes.is_empty() || context.members.homes.contains(&me))
-                    && condition::passes_over(&context, &refusal) => {}
+                    && condition::passes_over(&refusal) => {}
             Err(PeerError::Refused(refusal)) if refusal.code != FailureCode::NotServing => {
                 return answer.failed(&refusal);
             }

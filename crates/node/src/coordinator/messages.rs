@@ -7,8 +7,8 @@ use std::sync::{
 
 use bytes::Bytes;
 use dynkv_proto::{
-    ChangeMap, EditMap, Failure, FullPutWith, FullTouch, Get, Lifetime, List, ListAll, Put,
-    PutWith, Request, Restore,
+    ChangeMap, EditMap, Failure, Get, Lifetime, List, ListAll, Put, PutWith, Request, Restore,
+    Touch,
 };
 use tracing::{Span, debug_span};
 
@@ -18,10 +18,7 @@ use crate::{
         list,
         read::get,
         request::{Context, Coordinated, Envelope, Target},
-        write::{
-            check::Write, condition::has_promises, coordinate, lead::lead, map, put, reply::Reply,
-            touch,
-        },
+        write::{check::Write, coordinate, lead::lead, map, put, touch},
     },
     core::Core,
     support::metrics::Operation,
@@ -44,7 +41,7 @@ impl<W: Writes> Coordinated for W {
     async fn run(self, core: Arc<Core>, mut context: Context, body: Bytes, answer: Answer) {
         context.note_coordination(core.cluster.me.id);
         match &mut self.check(&core, &mut context, body) {
-            Ok(write) if write.new.operation.if_tag().is_some() && has_promises(&context) => {
+            Ok(write) if write.new.operation.if_tag().is_some() => {
                 // Boxed, so that the task of a plain put stays small.
                 Box::pin(lead(&core, context, write, answer)).await;
             }
@@ -65,12 +62,13 @@ impl Writes for Put {
         debug_span!("put", put_id = %self.put_id)
     }
     fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
-        let request = PutWith { put: self, lifetime: Lifetime::OfBucket, if_tag: None };
-        put::put(core, context, FullPutWith::new(request, None), body)
+        let request =
+            PutWith { put: self, lifetime: Lifetime::OfBucket, if_tag: None, times: None };
+        put::put(core, context, request, body)
     }
 }
 
-impl Writes for FullPutWith {
+impl Writes for PutWith {
     fn envelope(&mut self) -> Envelope<'_> {
         let conditional = self.if_tag.map(|_| (self.put.put_id, put::attempt_of(&self.put)));
         Envelope { conditional, ..Writes::envelope(&mut self.put) }
@@ -83,46 +81,44 @@ impl Writes for FullPutWith {
     }
 }
 
-impl Writes for ChangeMap {
-    fn envelope(&mut self) -> Envelope<'_> {
-        let operation = Operation::Put;
-        let ChangeMap { bucket, key, timeout_ms, hops, .. } = self;
-        let (target, trace) = (Target::Key(key), false);
-        Envelope { operation, bucket, target, timeout_ms, hops, trace, conditional: None }
-    }
-    fn span(&self) -> Span {
-        debug_span!("change", put_id = %self.id)
-    }
-    fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
-        map::change(core, context, EditMap::new(self), &body, Reply::Put)
+fn envelope_of(change: &mut ChangeMap) -> Envelope<'_> {
+    let ChangeMap { bucket, key, timeout_ms, hops, .. } = change;
+    Envelope {
+        operation: Operation::Put,
+        bucket,
+        target: Target::Key(key),
+        timeout_ms,
+        hops,
+        trace: false,
+        conditional: None,
     }
 }
 
 impl Writes for EditMap {
     fn envelope(&mut self) -> Envelope<'_> {
-        Writes::envelope(&mut self.change)
+        envelope_of(&mut self.change)
     }
     fn span(&self) -> Span {
-        Writes::span(&self.change)
+        debug_span!("change", put_id = %self.change.id)
     }
     fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
-        map::change(core, context, self, &body, Reply::Quantities)
+        map::change(core, context, self, &body)
     }
 }
 
 impl Writes for Restore {
     fn envelope(&mut self) -> Envelope<'_> {
-        Writes::envelope(&mut self.change)
+        envelope_of(&mut self.change)
     }
     fn span(&self) -> Span {
-        Writes::span(&self.change)
+        debug_span!("change", put_id = %self.change.id)
     }
     fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
         map::restore(core, context, &self, body)
     }
 }
 
-impl Writes for FullTouch {
+impl Writes for Touch {
     fn envelope(&mut self) -> Envelope<'_> {
         Envelope { operation: Operation::Put, ..self.get.envelope() }
     }

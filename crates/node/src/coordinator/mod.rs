@@ -22,9 +22,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Responder;
-use dynkv_proto::{
-    Failure, FailureCode, Frame, FullClockReply, ReadPurpose, Scope, check_bucket_name,
-};
+use dynkv_proto::{ClockReply, Failure, FailureCode, Frame, ReadPurpose, Scope, check_bucket_name};
 use tokio::{sync::Semaphore, time::Instant};
 use tracing::Instrument;
 
@@ -69,7 +67,7 @@ impl Coordinator {
     }
 
     /// A time that the id of a change in `partition` may have.
-    pub(crate) fn clock(&self, partition: u32) -> FullClockReply {
+    pub(crate) fn clock(&self, partition: u32) -> ClockReply {
         map::clock(&self.core, partition)
     }
 

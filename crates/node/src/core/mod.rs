@@ -17,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-use dynkv_proto::{Feature, Recoveries, Warning, WarningKind};
+use dynkv_proto::{Recoveries, Warning, WarningKind};
 use dynkv_ring::{FoundingId, NodeId};
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::Instant};
@@ -29,9 +29,7 @@ use crate::{
     replica::Replica,
     support::{
         background::{Background, Work},
-        data_dir::{
-            DataDir, FORMAT, FORMAT_OF_COUNTERS, FORMAT_OF_DATA, FORMAT_OF_PARTS, FORMAT_OF_SUMS,
-        },
+        data_dir::DataDir,
         env::{ClusterTime, Env},
         metrics::{Load, Metrics, UnusualKeys},
         storage::{Apply, Durability, ReadFor, StorageError, Transaction, read_apart},
@@ -121,31 +119,14 @@ impl Core {
         }
     }
 
-    /// Raises the format of the data directory if the history has entries about recoveries, or
-    /// allows data that older versions would misread.
-    pub(crate) fn note_format(&self) {
-        let (view, disk) = (self.cluster.view(), self.cluster.me.disk);
-        let Some(dir) = &mut *self.data_dir.lock() else { return };
-        let mut noted = Ok(());
-        if view.recoveries != Recoveries::default() {
-            noted = dir.note_recovery(disk);
-        }
-        let formats = [
-            (Feature::Data, FORMAT_OF_DATA),
-            (Feature::DeleteWins, FORMAT_OF_COUNTERS),
-            (Feature::Counters, FORMAT_OF_COUNTERS),
-            (Feature::Resilience, FORMAT_OF_COUNTERS),
-            (Feature::LongHistory, FORMAT_OF_PARTS),
-            (Feature::Sums, FORMAT_OF_SUMS),
-            (Feature::OneLife, FORMAT),
-        ];
-        for (feature, format) in formats {
-            if view.features.is_enabled(feature) {
-                noted = noted.and_then(|()| dir.raise_format(format, dir.disk));
-            }
-        }
-        if let Err(error) = noted {
-            tracing::warn!(%error, "the format was not noted in the data directory");
+    /// Notes the present id of the disk in the data directory. It changes when a disk returns.
+    pub(crate) fn note_disk(&self) {
+        let mut data_dir = self.data_dir.lock();
+        if let Some(dir) = &mut *data_dir
+            && self.cluster.view().recoveries != Recoveries::default()
+            && let Err(error) = dir.set_disk(self.cluster.me.disk)
+        {
+            tracing::warn!(%error, "the id of the disk was not noted in the data directory");
         }
     }
 

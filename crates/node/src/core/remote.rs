@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Conflict, FailureCode, Frame, FullReplicaPut, Marks, PromisedPut, ReplacedState, ReplacingPut,
-    ReplicaGet, ReplicaGetReply, ReplicaPut, ReplicaPutReply,
+    Conflict, FailureCode, Frame, Marks, PromisedPut, ReplacedState, ReplicaGet, ReplicaGetReply,
+    ReplicaPut, ReplicaPutReply,
 };
 use dynkv_ring::NodeId;
 use thiserror::Error;
@@ -139,18 +139,11 @@ pub(crate) async fn send_claiming(
             stamp: Standing::Fallback.stamp(stamped.marks),
             durable: options.durable,
             hint_for: options.hint_for,
+            is_unpromised: false,
+            replaced: stamped.replaced.as_deref().filter(|_| claim.is_none()).cloned(),
         };
         let (frame, patience) = match claim.as_deref().cloned() {
-            None if stamped.replaced.is_some() => {
-                let replaced = stamped.replaced.as_deref().cloned();
-                let request = ReplacingPut::new(request, replaced);
-                (Frame::new(&request, stamped.state.clone()), Patience::Full)
-            }
             None => (Frame::new(&request, stamped.state.clone()), Patience::Full),
-            Some(claim) if claim.is_unpromised() => {
-                let request = FullReplicaPut::unpromised(request);
-                (Frame::new(&request, stamped.state.clone()), Patience::Full)
-            }
             // A leader that is cut off must say so soon, because its client asks no other node.
             Some(Claim { ballot, written, seen }) => {
                 let request = PromisedPut::new(request, ballot, written, seen);

@@ -1,11 +1,10 @@
 //! A member's part in a garbage collection round.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use dynkv_proto::{
-    Digest, Failure, FailureCode, Feature, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply,
-    GcDecide, GcDecideReply, GcDrop, GcDropReply, GcKey, GcPrepare, GcPrepareReply, GcVotesReply,
-    Marks, Round,
+    Digest, Failure, FailureCode, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply, GcDecide, GcDrop,
+    GcDropReply, GcKey, GcPrepare, GcVotesReply, Marks, Round,
 };
 use dynkv_ring::NodeId;
 use dynkv_state::JoinStep;
@@ -75,13 +74,11 @@ type Vote = Option<(Vec<u32>, Written)>;
 
 /// Answers the question before a batch of rounds.
 pub(crate) fn marks(core: &Core, partitions: &[u32]) -> Result<GcAskBatchReply, Refusal> {
-    check_unlimited(core)?;
+    // The issuer has not heard that the keepers are limited.
+    if core.cluster.view().are_keepers_limited {
+        return Err(Refusal::View);
+    }
     marks_of(core, partitions)
-}
-
-/// Refuses an issuer that has not heard that the keepers are limited.
-pub(crate) fn check_unlimited(core: &Core) -> Result<(), Refusal> {
-    if core.cluster.view().are_keepers_limited { Err(Refusal::View) } else { Ok(()) }
 }
 
 /// Answers the same question once the keepers are limited.
@@ -156,7 +153,6 @@ fn prepare_within(
     if disk_that_may_return(core, &view).is_some() {
         return Err(Refusal::View);
     }
-    replica.joins.are_possible.store(view.features.is_enabled(Feature::Sums), Ordering::SeqCst);
     let targets = hint_targets(replica)?;
     let mut epochs = epochs.iter().copied();
     let votes = rounds.iter().map(|&(GcPrepare { partition, round, decided, .. }, ref keys)| {
@@ -200,28 +196,6 @@ async fn vote(
     });
     core.replica.storage.submit(durability, apply)?;
     answered.await.unwrap_or(Err(Refusal::Storage(StorageError::Closed)))
-}
-
-/// Answers phase 1 of a single round, for issuers without the feature `resilience`.
-pub(crate) async fn prepare_one(
-    core: Arc<Core>,
-    round: GcPrepare,
-) -> Result<GcPrepareReply, Refusal> {
-    let partition = round.partition;
-    let differing = only_vote(&core, partition, prepare(&core, vec![round], Vec::new()).await?)?;
-    Ok(GcPrepareReply { differing })
-}
-
-/// Answers phase 2 of a single round, for issuers without the feature `resilience`.
-pub(crate) async fn decide_one(core: Arc<Core>, round: GcDecide) -> Result<GcDecideReply, Refusal> {
-    let partition = round.partition;
-    only_vote(&core, partition, decide(&core, vec![round]).await?)?;
-    Ok(GcDecideReply { reserved: 0 })
-}
-
-fn only_vote(core: &Core, partition: u32, mut votes: GcVotesReply) -> Result<Vec<u32>, Refusal> {
-    let refusal = || Refusal::Promised(core.partitions.announced(partition));
-    votes.votes.pop().flatten().ok_or_else(refusal)
 }
 
 /// Hints may contain the versions that a round collects, so they are compared like records.

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use dynkv_proto::{Feature, GcKey};
+use dynkv_proto::GcKey;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -68,9 +68,6 @@ impl Limits {
     }
 
     fn with_piece(view: &View, piece: usize) -> Limits {
-        if !view.features.is_enabled(Feature::Resilience) {
-            return Limits { keys_of_round: piece, keys: piece, rounds: 1 };
-        }
         let pieces = (round_size(view) / MEMBERS_PER_PIECE).clamp(1, PIECES_MAX);
         Limits { keys_of_round: piece, keys: piece * pieces, rounds: piece }
     }

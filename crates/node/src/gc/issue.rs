@@ -60,7 +60,6 @@ impl GarbageCollector {
     /// Collects garbage until the node stops.
     pub(crate) async fn run(self: Arc<Self>) {
         let core = &self.core;
-        core.replica.records.ending.turn_on();
         let mut changes = core.cluster.subscribe();
         // When the latest pass over all partitions has ended.
         let mut searched_all_at: Option<Instant> = None;

@@ -31,7 +31,7 @@ impl GarbageCollector {
     /// Runs the rounds for the maps that this node has changed, until it stops.
     pub(crate) async fn run_joins(self: Arc<Self>) {
         let (core, mut attempts) = (&self.core, BTreeMap::<Bytes, u32>::new());
-        let due = &core.replica.joins.due;
+        let due = &core.replica.due_joins;
         loop {
             if attempts.is_empty() {
                 due.wake.notified().await;

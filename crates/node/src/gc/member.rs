@@ -1,15 +1,12 @@
 //! Sends the phases of a batch of rounds to one member.
-//!
-//! Without the feature `resilience` a batch has one round, and travels in the older messages.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Feature, Frame, GcAskBatch, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply, GcClock, GcDecide,
-    GcDecideBatch, GcDrop, GcDropBatch, GcDropBefore, GcKey, GcMarks, GcPrepare, GcPrepareBatch,
-    Message, Request,
+    Frame, GcAskBatch, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply, GcDecide, GcDecideBatch,
+    GcDrop, GcDropBatch, GcKey, GcPrepare, GcPrepareBatch, Message, Request,
 };
 use dynkv_ring::NodeId;
 
@@ -72,20 +69,12 @@ impl<'a> Member<'a> {
         (reply.batch.marks.len() == partitions.len()).then_some(reply).ok_or(Abandoned::Refused)
     }
 
-    /// The question while all members are keepers. Without the feature `data`, the clock is 0.
+    /// The question while all members are keepers.
     async fn ask_any(&self, partitions: &[u32]) -> Result<GcAskBatchReply, Abandoned> {
-        Ok(match *partitions {
-            _ if self.is_me() => answer::marks(self.core, partitions).map_err(refused)?,
-            [partition] if !self.has(Feature::Data) => {
-                let reply = self.call(&GcMarks { partition }).await?;
-                GcAskBatchReply::new(vec![reply.marks], 0, Vec::new())
-            }
-            [partition] if !self.has(Feature::Resilience) => {
-                let reply = self.call(&GcClock { partition }).await?;
-                GcAskBatchReply::new(vec![reply.marks], reply.wall_ms, Vec::new())
-            }
-            _ => self.call(&GcAskBatch::new(partitions.to_vec())).await?,
-        })
+        if self.is_me() {
+            return answer::marks(self.core, partitions).map_err(refused);
+        }
+        self.call(&GcAskBatch::new(partitions.to_vec())).await
     }
 
     pub(super) async fn prepare(
@@ -97,9 +86,6 @@ impl<'a> Member<'a> {
             [] => Vec::new(),
             _ if self.is_me() => {
                 answer::prepare(self.core, rounds, epochs).await.map_err(refused)?.votes
-            }
-            [round] if !self.has(Feature::Resilience) => {
-                vec![Some(self.call(round).await?.differing)]
             }
             _ => {
                 let epochs = epochs.into_iter().filter(|_| self.view.are_keepers_limited);
@@ -113,10 +99,6 @@ impl<'a> Member<'a> {
         Ok(match &rounds[..] {
             [] => Vec::new(),
             _ if self.is_me() => answer::decide(self.core, rounds).await.map_err(refused)?.votes,
-            [round] if !self.has(Feature::Resilience) => {
-                self.call(round).await?;
-                vec![Some(Vec::new())]
-            }
             _ => self.call(&GcDecideBatch::new(rounds)).await?.votes,
         })
     }
@@ -129,16 +111,8 @@ impl<'a> Member<'a> {
             _ if self.is_me() => {
                 answer::drop_all(self.core, rounds, cutoff_ms).await.map_err(refused)
             }
-            [round] if !self.has(Feature::Data) => self.call(round).await,
-            [round] if !self.has(Feature::Resilience) => {
-                self.call(&GcDropBefore { drop: round.clone(), cutoff_ms }).await
-            }
             _ => self.call(&GcDropBatch::new(rounds, cutoff_ms)).await,
         };
-    }
-
-    fn has(&self, feature: Feature) -> bool {
-        self.view.features.is_enabled(feature)
     }
 
     async fn call<R: Request<Reply: Message>>(&self, request: &R) -> Result<R::Reply, Abandoned> {

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use dynkv_proto::{Feature, GcDecide, GcDrop, GcKey, GcPrepare, OverdueCause, Round};
+use dynkv_proto::{GcDecide, GcDrop, GcKey, GcPrepare, OverdueCause, Round};
 use dynkv_ring::{NodeId, PartitionId};
 use dynkv_state::JoinStep;
 use futures_util::future::join_all;
@@ -149,11 +149,9 @@ impl Rounds<'_> {
                 attempt.round.0 = attempt.round.0.max(marks.promise.0.saturating_add(1));
             }
         }
-        if self.view.features.is_enabled(Feature::Data) {
-            self.cutoff_ms = slowest_ms.saturating_sub(CUTOFF_MARGIN_MS);
-            for attempt in &mut self.attempts {
-                attempt.round.0 = attempt.round.0.max(Round::counter_at(self.cutoff_ms));
-            }
+        self.cutoff_ms = slowest_ms.saturating_sub(CUTOFF_MARGIN_MS);
+        for attempt in &mut self.attempts {
+            attempt.round.0 = attempt.round.0.max(Round::counter_at(self.cutoff_ms));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Tallies under the removals of present and released clients, and under rounds.
+//! Tallies under the removals of clients, and under rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +15,17 @@ const FIELDS: [&str; 2] = ["x", "y"];
 fn add(state: &mut State, actor: Actor, (field, amount): (&str, i64), expiry: (MapExpiry, u64)) {
     let mut change = Change::new(ChangeId::new(0, 0), Delivery::Once).increment(field, amount);
     let mut facts = Facts::at(expiry.1);
-    (change.expiry, change.counts, facts.merged) = (expiry.0, false, Merged::Majority);
+    change.expiry = expiry.0;
+    facts.merged = Merged::Majority;
     state.write(&Operation::Change(change), &facts, actor).unwrap();
 }
 
-fn remove(state: &mut State, read: &State, field: &str, as_released: bool) {
+fn remove(state: &mut State, read: &State, field: &str) {
     let live =
         read.visible().map(|(dot, it)| (dot.actor, dot.counter, it.field().unwrap().clone()));
     let token = ContextToken::new(Position(0), read.context().clone(), HybridTime::MIN, None);
     let read = MapRead { token, live: live.collect() };
-    let covered = match as_released {
-        true => read.covering(|name| name == field).context,
-        false => read.replacing(&[field.into()].into()).within(&read.token.context, state),
-    };
+    let covered = read.replacing(&[field.into()].into()).within(&read.token.context, state);
     state.merge(Siblings::from_parts(covered, []).into(), Conflict::Siblings);
 }
 
@@ -69,7 +67,7 @@ proptest! {
                 }
                 4 | 5 => reads.push(copies[node].clone()),
                 6 => {
-                    remove(state, &read.0, field, pick % 2 == 0);
+                    remove(state, &read.0, field);
                     removed.extend(read.1.into_iter().filter(|number| added[*number].0 == field));
                 }
                 7 => {
@@ -142,7 +140,7 @@ fn trim_changes_the_tag_and_a_touch_does_not() {
     let before = tag(&state);
     assert!(state.touch(0, 20, false) && !state.touch(0, 15, false) && !state.touch(20, 30, false));
     assert_eq!(tag(&state), before);
-    remove(&mut state, &read, "x", false);
+    remove(&mut state, &read, "x");
     assert_eq!((sum(&state, "x", 19), sum(&state, "x", 20)), (3, 0));
     assert_ne!(tag(&state), before);
 }
@@ -170,7 +168,8 @@ fn counter_without_the_old_expiry_answers_without_the_old_amounts() {
         add(&mut state, Actor(1, 0), ("x", 5), (MapExpiry::Sliding(10_000), 0));
         let mut change = Change::new(ChangeId::new(0, 0), Delivery::Once).increment("x", 1);
         let mut facts = Facts::at(earliest_ms);
-        (change.expiry, change.counts, facts.merged) = (expiry, true, Merged::Majority);
+        change.expiry = expiry;
+        facts.merged = Merged::Majority;
         facts.now = Some(Now { earliest_ms, latest_ms });
         let receipt = state.write(&Operation::Change(change), &facts, Actor(1, 0)).unwrap();
         assert_eq!(receipt.quantities, [("x".into(), Some(expected))], "{latest_ms} {expiry:?}");

@@ -27,15 +27,22 @@ fn increment(field: impl ToString, amount: i64) -> Element {
     Element { field: field.to_string(), value: None, amount }
 }
 
-/// The context with which a reader of `state` removes the chosen fields, after a trip as bytes.
-fn covering(state: &State, is_removed: impl Fn(&str) -> bool) -> CausalContext<Actor> {
+/// The context with which a reader of `state` removes the chosen fields at the replica `target`,
+/// after a trip as bytes.
+fn covering(
+    state: &State,
+    target: &State,
+    is_removed: impl Fn(&str) -> bool,
+) -> CausalContext<Actor> {
     let token =
         ContextToken { context: state.context().clone(), ..ContextToken::blind(Position(0)) };
     let live = state
         .visible()
         .map(|(dot, version)| (dot.actor, dot.counter, Element::of(version).unwrap().field));
     let read = MapRead { token, live: live.collect() };
-    MapRead::decode(&read.encode()).unwrap().covering(is_removed).context
+    let read = MapRead::decode(&read.encode()).unwrap();
+    let fields = read.live.iter().map(|(.., field)| field.clone()).filter(|it| is_removed(it));
+    read.replacing(&fields.collect()).within(&read.token.context, target)
 }
 
 fn merged<'a>(states: impl IntoIterator<Item = &'a State>, conflict: Conflict) -> State {
@@ -89,7 +96,7 @@ proptest! {
     ) {
         let mut replicas: [State; 3] = Default::default();
         let (mut changes, mut floor, mut expected) = (Vec::new(), 0, BTreeSet::new());
-        // For each amount, those that its writer had removed, directly or not.
+        // For each amount, those of its field that its writer had removed, directly or not.
         let mut past = BTreeMap::<i64, BTreeSet<i64>>::new();
         for (now, step) in (1_u64..).zip(steps) {
             match step {
@@ -105,14 +112,15 @@ proptest! {
                     let fields = (0..3).filter(|field| added >> field & 1 == 1);
                     let new: Vec<_> =
                         fields.map(|field| increment(field, 3 * now.cast_signed() + field)).collect();
-                    let covered = covering(&replicas[read], is_removed);
+                    let covered = covering(&replicas[read], &replicas[to], is_removed);
                     let change = State::of_change(ChangeId::new(now, 0), covered, &new);
                     replicas[to].merge(change.clone(), conflict);
                     prop_assert!(amounts(&replicas[to]).is_disjoint(&seen), "an older one shows");
                     expected.retain(|amount| !seen.contains(amount));
                     for element in new {
                         expected.insert(element.amount);
-                        past.insert(element.amount, seen.clone());
+                        let of_field = seen.iter().filter(|amount| *amount % 3 == element.amount % 3);
+                        past.insert(element.amount, of_field.copied().collect());
                     }
                     changes.push((now, change));
                 }
@@ -188,7 +196,7 @@ fn cart_stays_small_over_100_000_changes() {
     for second in 1..=100_000_u64 {
         let item = (second % 7).to_string();
         let (covered, new) = match second % 3 {
-            0 => (covering(&cart, |field| field == item), vec![]),
+            0 => (covering(&cart, &cart, |field| field == item), vec![]),
             _ => (CausalContext::new(), vec![increment(&item, 1)]),
         };
         let id = ChangeId::new(second * 1000, 0);

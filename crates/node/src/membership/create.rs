@@ -7,9 +7,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::{Class, Connection, Expect};
 use dynkv_proto::{
-    Create, CreateReply, Failure, FailureCode, Feature, FeatureSet, FoundingAccept,
-    FoundingAcceptReply, FoundingPrepare, FoundingPrepareReply, Frame, Message, NodeInfo, Request,
-    Round, kinds,
+    Create, CreateReply, Failure, FailureCode, FoundingAccept, FoundingAcceptReply,
+    FoundingPrepare, FoundingPrepareReply, Frame, Level, Message, NodeInfo, Request, Round, kinds,
 };
 use dynkv_ring::{Change, Entry, Founding, FoundingId, History, NodeId};
 use futures_util::future::join_all;
@@ -37,7 +36,7 @@ const TELL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node that takes part in an attempt.
 struct Participant {
     info: NodeInfo,
-    features: FeatureSet,
+    level: Level,
     /// `None` for this node.
     connection: Option<Connection>,
 }
@@ -119,10 +118,11 @@ impl MembershipChanges {
                     return Err(AttemptError::Outbid(reply.promised));
                 }
                 named.extend(reply.participants);
-                let FoundingPrepareReply { node: info, features, .. } = reply;
+                let FoundingPrepareReply { node: info, level, .. } = reply;
+                info.check_release().map_err(|error| not_founded(&error.to_string()))?;
                 let (id, address) = (info.id, info.address.clone());
                 let disk = info.disk;
-                let before = participants.insert(id, Participant { info, features, connection });
+                let before = participants.insert(id, Participant { info, level, connection });
                 if let Some(before) = before.filter(|before| before.info.disk != disk) {
                     return Err(AttemptError::Failed(not_founded(&format!(
                         "two processes run as node {id}, one at {} and one at {address}: stop one of the two, or give it a certificate of its own",
@@ -192,10 +192,8 @@ impl MembershipChanges {
         let disks: Vec<Change> = members
             .map(|Participant { info, .. }| Change::Disk { node: info.id, disk: info.disk })
             .collect();
-        let is_known = |feature: &Feature| {
-            participants.values().all(|participant| participant.features.contains(*feature))
-        };
-        let features = Feature::known().filter(is_known).map(Feature::to_change);
+        let level = participants.values().map(|it| it.level).fold(cluster.knows, Level::min);
+        let features = level.features().map(|feature| feature.to_change());
         let changes = std::iter::once(Change::Create(founding)).chain(features).chain(disks);
         let mut history = History::new();
         for (time, change) in (0..).zip(changes) {

@@ -36,7 +36,7 @@ impl MembershipChanges {
         Ok(FoundingPrepareReply {
             promised,
             node: cluster.me.clone(),
-            features: cluster.knows.clone(),
+            level: cluster.knows,
             participants,
         })
     }

@@ -8,9 +8,9 @@ use dynkv_proto::{
     BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND,
     BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, Blob, BucketChange, BucketDeleteWins, BucketError,
     BucketOneLife, BucketQuorum, BucketQuota, BucketTtl, Conflict, Digest, FEATURE_CHANGE_KIND,
-    Failure, FailureCode, Feature, FeatureDisabled, HISTORY_FILL_OF_BUCKETS, Lifetime, NodeInfo,
-    Propose, ProposeReply, RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange,
-    Revocation, check_bucket_name, history_fill,
+    Failure, FailureCode, HISTORY_FILL_OF_BUCKETS, Lifetime, NodeInfo, Propose, ProposeReply,
+    RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange, Revocation, check_bucket_name,
+    history_fill,
 };
 use dynkv_ring::{Change, Entry, Layout, Plan};
 use dynkv_vclock::HybridTime;
@@ -24,7 +24,6 @@ use crate::{
     },
     membership::{
         features::{self, invalid},
-        gossip::others,
         service::MembershipChanges,
     },
     support::storage::{DiskProblem, Space, write_durably},
@@ -211,24 +210,24 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
             view.buckets.preview(&change, n).map(drop).map_err(|error| invalid(error.to_string()))
         }
         [Change::Other { kind: BUCKET_TTL_KIND, payload }] => {
-            check_ttl(view, payload).map_err(|error| invalid(error.to_string()))
+            check_ttl(payload).map_err(|error| invalid(error.to_string()))
         }
         [Change::Other { kind: BUCKET_DELETE_WINS_KIND, payload }] => {
             check_delete_wins(view, payload).map_err(|error| invalid(error.to_string()))
         }
         [Change::Other { kind: BUCKET_ONE_LIFE_KIND, payload }] => {
-            check_one_life(view, payload).map_err(|error| invalid(error.to_string()))
+            check_one_life(payload).map_err(|error| invalid(error.to_string()))
         }
         [Change::Other { kind: BUCKET_QUOTA_KIND, payload }] => {
-            check_quota(view, payload).map_err(|error| invalid(error.to_string()))
+            check_quota(payload).map_err(|error| invalid(error.to_string()))
         }
-        [Change::Other { kind: BUCKET_QUORUM_KIND, payload }] => check_quorum(core, view, payload),
-        [change @ Change::Other { kind: FEATURE_CHANGE_KIND, .. }] => {
-            features::check_enabling(core, view, change)
+        [Change::Other { kind: BUCKET_QUORUM_KIND, payload }] => check_quorum(view, payload),
+        [Change::Other { kind: FEATURE_CHANGE_KIND, payload }] => {
+            features::check_enabling(core, view, payload)
         }
         [change @ Change::Other { kind: RECOVERY_CHANGE_KIND, .. }] => check_loss(view, change),
         [change @ Change::Other { kind: REVOCATION_CHANGE_KIND, .. }] => {
-            check_revocation(core, view, change)
+            check_revocation(core, change)
         }
         changes => check_members(core, view, changes),
     }
@@ -254,40 +253,26 @@ fn check_room(view: &View, changes: &[Change]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_ttl(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
-    if !view.features.is_enabled(Feature::Data) {
-        return Err(FeatureDisabled { feature: Feature::Data }.into());
-    }
+fn check_ttl(payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
     let BucketTtl { bucket, ttl_ms } = BucketTtl::from_payload(payload)?;
     check_bucket_name(&bucket)?;
     Ok(ttl_ms.map_or(Lifetime::Unlimited, Lifetime::ForMs).check()?)
 }
 
-/// An older member would accept writes beyond the quota.
-fn check_quota(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
-    if !view.features.is_enabled(Feature::Resilience) {
-        return Err(FeatureDisabled { feature: Feature::Resilience }.into());
-    }
+fn check_quota(payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
     Ok(BucketQuota::from_payload(payload)?.check()?)
 }
 
-fn check_quorum(core: &Core, view: &View, payload: &[u8]) -> Result<(), Failure> {
-    if !view.features.is_enabled(Feature::Regions) {
-        return Err(invalid(FeatureDisabled { feature: Feature::Regions }.to_string()));
-    }
+fn check_quorum(view: &View, payload: &[u8]) -> Result<(), Failure> {
     let change = BucketQuorum::from_payload(payload).map_err(|it| invalid(it.to_string()))?;
-    // The empty name sets the default quorum, which nodes before 0.1.5 would ignore.
-    let is_alike = |node: &NodeInfo| node.version == core.cluster.me.version;
-    if !change.bucket.is_empty() || !others(&core.cluster).iter().all(is_alike) {
+    // The empty name sets the default quorum.
+    if !change.bucket.is_empty() {
         check_bucket_name(&change.bucket).map_err(|error| invalid(error.to_string()))?;
     }
     if change.quorum.is_regional() { view.check_regions_ready() } else { Ok(()) }
 }
 
 fn check_delete_wins(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
-    if !view.features.is_enabled(Feature::DeleteWins) {
-        return Err(FeatureDisabled { feature: Feature::DeleteWins }.into());
-    }
     let BucketDeleteWins { bucket, delete_wins, .. } = BucketDeleteWins::from_payload(payload)?;
     check_bucket_name(&bucket)?;
     match view.buckets.get(&bucket).conflict {
@@ -296,20 +281,14 @@ fn check_delete_wins(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::err
     }
 }
 
-fn check_one_life(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
-    if !view.features.is_enabled(Feature::OneLife) {
-        return Err(FeatureDisabled { feature: Feature::OneLife }.into());
-    }
+fn check_one_life(payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
     Ok(check_bucket_name(&BucketOneLife::from_payload(payload)?.bucket)?)
 }
 
 /// A revocation must not reach far into the future. Otherwise not even the CA could issue a working
 /// certificate for that name.
-fn check_revocation(core: &Core, view: &View, change: &Change) -> Result<(), Failure> {
+fn check_revocation(core: &Core, change: &Change) -> Result<(), Failure> {
     const AHEAD_S_MAX: u64 = 5 * 60;
-    if !view.features.is_enabled(Feature::Revocation) {
-        return Err(invalid(FeatureDisabled { feature: Feature::Revocation }.to_string()));
-    }
     match Revocation::from_change(change) {
         Some(Revocation::Client { until_s, .. } | Revocation::Node { until_s, .. })
             if until_s > core.env.wall_ms() / 1000 + AHEAD_S_MAX =>
@@ -374,7 +353,6 @@ fn check_members(core: &Core, view: &View, changes: &[Change]) -> Result<(), Fai
     }
     let plan = Plan::from_membership(&view.membership, &view.history, changes.to_vec())
         .map_err(|error| invalid(error.to_string()))?;
-    view.features.check(&plan).map_err(|error| invalid(error.to_string()))?;
     view.buckets.check_plan(&plan).map_err(|error| invalid(error.to_string()))?;
     features::check_newcomers(core, view, changes)
 }

@@ -150,7 +150,7 @@ impl Admission {
             changes.push(RecoveryChange::Returned { node, was, disk }.to_change());
         }
         let announced = self.membership.commit(&changes, |_| Ok(())).await;
-        core.note_format();
+        core.note_disk();
         announced.map(drop).map_err(|failure| AdmitError::History(failure.message))
     }
 
@@ -253,7 +253,7 @@ async fn confirm(core: &Core) {
         {
             return;
         }
-        core.note_format();
+        core.note_disk();
         let members = view.membership.members().map(|state| state.member.id);
         let others: Vec<NodeId> = members.filter(|id| !confirmed.contains(id)).collect();
         let all = others.is_empty();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dynkv_net::Endpoint;
-use dynkv_proto::{FeatureSet, NodeInfo};
+use dynkv_proto::{Level, NodeInfo};
 use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::Instant};
 use tracing::debug_span;
@@ -59,14 +59,14 @@ pub(super) fn assemble(
     data_dir: Option<DataDir>,
     parts: Parts,
 ) -> Result<(Arc<Server>, Endpoint, Tasks), LoadError> {
-    let Parts { endpoint, storage, env, info, seeds, hint_bytes_max, anti_entropy, features } =
-        parts;
-    let core = load_core(data_dir, &endpoint, storage, env, info, hint_bytes_max, features)?;
+    let Parts { endpoint, storage, env, info, seeds, hint_bytes_max, anti_entropy, level } = parts;
+    let core = load_core(data_dir, &endpoint, storage, env, info, hint_bytes_max, level)?;
     let me = &core.cluster.me;
     core.replica.records.load_sizes(&*core.replica.storage, (me.disk, me.boot));
     if let Some(founding) = core.cluster.founding() {
         core.peers.set_founding(founding);
         core.note_founding(founding);
+        core.note_disk();
     }
     let server = Arc::new(subsystems(core, &seeds));
     let tasks = spawn(&server, &endpoint, seeds, anti_entropy);
@@ -80,12 +80,12 @@ fn load_core(
     env: Env,
     info: NodeInfo,
     hint_bytes_max: u64,
-    features: FeatureSet,
+    level: Level,
 ) -> Result<Arc<Core>, LoadError> {
     let env = Arc::new(env);
     let metrics = Arc::new(Metrics::new());
     let name = endpoint.identity().name().cluster().to_owned();
-    let cluster = Arc::new(Cluster::load(storage.clone(), name, info, features)?);
+    let cluster = Arc::new(Cluster::load(storage.clone(), name, info, level)?);
     if let (None, Some(lost)) = (cluster.founding(), data_dir.as_ref().and_then(DataDir::founding))
     {
         cluster.set_lost_founding(lost);

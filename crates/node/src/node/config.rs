@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
 use dynkv_net::{BindError, Endpoint, Identity};
-use dynkv_proto::{FeatureSet, NodeInfo};
+use dynkv_proto::{BelowFloor, Level, NodeInfo};
 use thiserror::Error;
 
 use crate::{
@@ -45,9 +45,9 @@ pub struct NodeConfig {
     /// The share of background work in this node's time while clients are active, in percent. A
     /// greater share finishes transfers and repairs earlier, and makes requests slower.
     pub background_share: u8,
-    /// The protocol features that this node announces. Tests and rehearsals of upgrades announce
-    /// fewer than it knows, so that other nodes take it for an older version.
-    pub features: FeatureSet,
+    /// The highest level of the protocol that this node announces. Tests of upgrades announce
+    /// another one than [`Level::LATEST`], so that other nodes take it for another version.
+    pub level: Level,
 }
 
 impl NodeConfig {
@@ -63,7 +63,7 @@ impl NodeConfig {
             cache_bytes: None,
             hint_bytes_max: HINT_BYTES_MAX,
             background_share: BACKGROUND_SHARE_PERCENT,
-            features: FeatureSet::known(),
+            level: Level::LATEST,
         }
     }
 }
@@ -96,6 +96,14 @@ pub enum StartError {
         path: PathBuf,
         /// The reason.
         error: StorageError,
+    },
+    /// The directory needs a [migration](crate::migrate_store), which the operator must confirm.
+    #[error("the node does not start on {path}, because {cause}")]
+    Migration {
+        /// The data directory.
+        path: PathBuf,
+        /// The features that its history lacks.
+        cause: BelowFloor,
     },
     /// The stored description of the cluster cannot be read.
     #[error(transparent)]
@@ -133,6 +141,6 @@ pub struct Parts {
     /// Whether this node starts comparisons with other replicas. A simulation switches them off to
     /// see what all other mechanisms achieve.
     pub anti_entropy: bool,
-    /// The protocol features that this node announces: see [`NodeConfig::features`].
-    pub features: FeatureSet,
+    /// The level that this node announces: see [`NodeConfig::level`].
+    pub level: Level,
 }

@@ -10,7 +10,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::support::{
     data_dir::{DataDir, DataDirError},
-    storage::{Filler, FjallOptions, FjallStorage, Purpose, Space, Storage, StorageError},
+    memory::small_options,
+    storage::{Filler, FjallStorage, Purpose, Space, Storage, StorageError},
 };
 
 /// Why a store was not converted. The node can start as before.
@@ -36,9 +37,7 @@ pub fn convert_store(
     mut progress: impl FnMut(u64, u64),
 ) -> Result<bool, ConvertError> {
     let mut data_dir = DataDir::open_existing(path)?;
-    // Small enough for the least memory of a node.
-    let options =
-        FjallOptions { memtable_bytes: 12 << 20, ..Default::default() }.with_cache(8 << 20);
+    let options = small_options();
     let old = FjallStorage::open(&data_dir.store(), &options)?;
     let work = data_dir.begin_conversion()?;
     if old.has_blobs() {
@@ -105,6 +104,7 @@ mod tests {
     use std::panic::catch_unwind;
 
     use super::*;
+    use crate::support::storage::FjallOptions;
 
     /// Opens the store as a node of an older release does.
     fn start(path: &Path) -> Filler {

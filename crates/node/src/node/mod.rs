@@ -3,19 +3,20 @@
 //! Each part uses only parts in lower rows. `*` stands for the other files.
 //!
 //! ```text
-//! compat
 //! *
-//! conversion migration salvage
+//! conversion salvage
 //! ```
 
 mod assembly;
-pub(crate) mod compat;
 mod config;
 pub(crate) mod conversion;
-pub(crate) mod migration;
 pub(crate) mod salvage;
+mod store;
 
-pub use self::config::{HINT_BYTES_MAX, NodeConfig, Parts, StartError};
+pub use self::{
+    config::{HINT_BYTES_MAX, NodeConfig, Parts, StartError},
+    store::migrate_store,
+};
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use dynkv_net::{Endpoint, Identity, IdentityError, Options, slack::slack, socket::WrapSocket};
@@ -26,18 +27,21 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use crate::{
-    cluster::{self, LoadError, NotServing, disk},
+    cluster::{LoadError, NotServing},
     core::{Core, placement},
     membership::JoinError,
-    node::assembly::{Tasks, assemble},
+    node::{
+        assembly::{Tasks, assemble},
+        store::prepare_store,
+    },
     repair::anti_entropy::{CompareError, KeyDifference},
     server::{self, Server},
     support::{
-        data_dir::{DataDir, FORMAT_OF_BLOBS},
+        data_dir::DataDir,
         env::Env,
         memory::{MEMORY_BYTES_MIN, MemoryPlan, available_memory_bytes},
         notify::ChangeListener,
-        storage::{DiskProblem, FjallOptions, FjallStorage, MemoryStorage, Storage, write_durably},
+        storage::{DiskProblem, FjallOptions, MemoryStorage, Storage},
     },
 };
 
@@ -98,45 +102,6 @@ impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Node").field("info", self.info()).finish_non_exhaustive()
     }
-}
-
-fn open_store(
-    data_dir: &mut DataDir,
-    options: &FjallOptions,
-    env: &Env,
-) -> Result<FjallStorage, StartError> {
-    let opened = salvage::open(data_dir, options, env.random())?;
-    let storage = opened.map_err(|error| StartError::Store { path: data_dir.store(), error })?;
-    data_dir.remove_copies()?;
-    if storage.has_blobs() {
-        data_dir.raise_format(FORMAT_OF_BLOBS, data_dir.disk)?;
-    }
-    Ok(storage)
-}
-
-/// Opens the store, and makes it fit to serve.
-async fn prepare_store(
-    data_dir: &mut DataDir,
-    options: &FjallOptions,
-    env: &Env,
-) -> Result<FjallStorage, StartError> {
-    // Opening may replay a journal and block for a while. No other task runs on this runtime
-    // yet.
-    let mut storage = open_store(data_dir, options, env)?;
-    migration::migrate(&storage).await.map_err(LoadError::from)?;
-    crate::cluster::torn::note(&data_dir.store(), data_dir.boot, &storage)
-        .await
-        .map_err(LoadError::from)?;
-    if disk::is_old(&storage).map_err(LoadError::from)? {
-        let carried = cluster::carried_over(&storage).map_err(LoadError::from)?;
-        storage.close();
-        drop(storage);
-        let aside = data_dir.set_aside(env.random())?;
-        tracing::warn!(store = %aside.display(), "the store is an old copy and was set aside; the other replicas will fill an empty one");
-        storage = open_store(data_dir, options, env)?;
-        write_durably(&storage, carried).await.map_err(LoadError::from)?;
-    }
-    Ok(storage)
 }
 
 impl Node {
@@ -214,7 +179,7 @@ impl Node {
             seeds: config.seeds,
             hint_bytes_max: config.hint_bytes_max,
             anti_entropy: true,
-            features: config.features,
+            level: config.level,
         };
         let (server, endpoint, tasks) = assemble(data_dir, parts)?;
         server.core.background.set_share(config.background_share);

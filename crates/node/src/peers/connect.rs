@@ -4,9 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::{CertificateError, Class, ConnectError, Connection, Expect, Refusal};
-use dynkv_proto::{
-    Failure, Feature, FoundingTell, Frame, NodeInfo, Recoveries, Request, View, kinds,
-};
+use dynkv_proto::{Failure, FoundingTell, Frame, NodeInfo, Recoveries, Request, View, kinds};
 use dynkv_ring::{FoundingId, History, NodeId};
 use tokio::time::Instant;
 
@@ -218,11 +216,7 @@ impl Peers {
     /// The time between two pings of an idle connection. Each node is connected to all others, so
     /// it grows with their number. Requests notice a silent peer without pings.
     fn keep_alive(&self) -> Duration {
-        let view = self.cluster.view();
-        match view.features.is_enabled(Feature::Resilience) {
-            true => Duration::from_secs(view.membership.members().len() as u64 / PINGS_PER_S),
-            false => Duration::ZERO,
-        }
+        Duration::from_secs(self.cluster.view().membership.members().len() as u64 / PINGS_PER_S)
     }
 
     /// Connects to an address, whatever founding its node belongs to.

@@ -1,7 +1,7 @@
 //! Why a peer gave no answer.
 
 use dynkv_net::CallError;
-use dynkv_proto::{DecodeError, Failure, Feature};
+use dynkv_proto::{DecodeError, Failure, TooOld};
 use thiserror::Error;
 
 use crate::cluster::NotServing;
@@ -19,10 +19,8 @@ pub(crate) enum PeerError {
     Refused(Failure),
     #[error("its answer cannot be read: {0}")]
     Answer(#[from] DecodeError),
-    #[error(
-        "it has not announced that it knows the feature {0}: upgrade it, or wait for its announcement"
-    )]
-    Lacks(Feature),
+    #[error(transparent)]
+    TooOld(#[from] TooOld),
     #[error("{0}")]
     NotServing(NotServing),
 }
@@ -33,7 +31,7 @@ impl PeerError {
         match self {
             PeerError::NoAddress
             | PeerError::Unreachable(_)
-            | PeerError::Lacks(_)
+            | PeerError::TooOld(_)
             | PeerError::NotServing(_) => true,
             PeerError::Call(error) => error.is_not_sent(),
             PeerError::Refused(failure) => failure.outcome == dynkv_proto::Outcome::NotDone,

@@ -248,7 +248,7 @@ impl Peers {
     pub(crate) fn status(&self, node: NodeId) -> PeerStatus {
         let peer = self.peer(node);
         let connection = peer.connected();
-        let Opinion { suspected, phi, silent, load, features } = self.gossip.opinion(node);
+        let Opinion { suspected, phi, silent, load, level } = self.gossip.opinion(node);
         let info = self.cluster.addresses.get(&node);
         let state = peer.state();
         PeerStatus {
@@ -263,7 +263,7 @@ impl Peers {
             address: info.as_ref().map_or_else(String::new, |info| info.address.clone()),
             version: info.map_or_else(String::new, |info| info.version),
             load,
-            features,
+            level,
             certificate_expired: state.certificate_expired,
         }
     }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use dynkv_net::{CallError, Class, Connection, Endpoint, Identity, Liveness, RequestBytes};
-use dynkv_proto::{Feature, Frame, Message, kinds};
+use dynkv_proto::{Frame, Message, kinds};
 use dynkv_ring::{FoundingId, NodeId};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
@@ -229,8 +229,8 @@ impl Peers {
         Ok((answer.message()?, answer.body))
     }
 
-    /// Checks that the peer was not removed, and knows the feature to which a request belongs. If
-    /// this node itself lacks an enabled feature, it may only gossip.
+    /// Checks that the peer was not removed. If this node lacks an enabled feature, or the peer is
+    /// too old, they may only gossip: that tells each the address and version of the other.
     fn may_ask(&self, node: NodeId, kind: u16) -> Result<(), PeerError> {
         if let Some(refused @ NotServing::Feature { .. }) = self.cluster.refused()
             && kind != kinds::GOSSIP
@@ -240,14 +240,9 @@ impl Peers {
         if self.cluster.excludes(&node) {
             return Err(PeerError::Unreachable("it was removed from the cluster".into()));
         }
-        let Some(feature) = Feature::of_kind(kind) else { return Ok(()) };
-        match self
-            .gossip
-            .announcement_of(&node)
-            .is_some_and(|announcement| announcement.features.contains(feature))
-        {
-            true => Ok(()),
-            false => Err(PeerError::Lacks(feature)),
+        if kind != kinds::GOSSIP {
+            self.cluster.addresses.check_release(&node)?;
         }
+        Ok(())
     }
 }

@@ -329,14 +329,14 @@ mod tests {
 
     fn poll(prefix: &str) -> Arc<WatchPoll> {
         let (bucket, prefix) = ("b".into(), prefix.to_owned().into());
-        let (partitions, list_from) = ([0].into_iter().collect(), None);
+        let partitions = [0].into_iter().collect();
         Arc::new(WatchPoll {
             bucket,
             prefix,
             partitions,
             log: 7,
             position: 0,
-            list_from,
+            reserved: (),
             wait_ms: 0,
         })
     }

@@ -1,6 +1,6 @@
 //! The maps for which garbage collection should not wait for its next pass.
 
-use std::{collections::BTreeSet, sync::atomic::AtomicBool};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -28,13 +28,4 @@ impl Crowded {
     pub(crate) fn take(&self) -> BTreeSet<Bytes> {
         std::mem::take(&mut self.records.lock())
     }
-}
-
-/// What a replica knows about joins of tallies.
-#[derive(Default)]
-pub(crate) struct Joins {
-    /// The maps with a [`JoinStep`](dynkv_state::JoinStep).
-    pub(crate) due: Crowded,
-    /// Whether this run has voted with the feature `sums`. A waiting write may not know of it.
-    pub(crate) are_possible: AtomicBool,
 }

@@ -1,39 +1,26 @@
 //! Remembers which parts of the store have expiring values, and from when they are due.
 //!
 //! Invariant: a part with such a value is noted with a time that is not after the value's expiry,
-//! unless a pass has taken the part. That pass deals with the value, or notes the part again.
+//! unless a pass has taken the part. That pass deals with the value, or notes the part again. The
+//! first pass of a run takes all parts.
 
-use std::{
-    collections::BTreeMap,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
 /// The earliest expiry in each part: a partition, or a range of the queue of hints.
 pub(crate) struct Expiring<P> {
-    /// Whether a task takes the notes. Nothing is noted before.
-    is_on: AtomicBool,
     earliest_ms: Mutex<BTreeMap<P, u64>>,
 }
 
 impl<P: Ord + Copy> Expiring<P> {
     pub(crate) fn new() -> Expiring<P> {
-        Expiring { is_on: AtomicBool::new(false), earliest_ms: Mutex::default() }
-    }
-
-    /// Begins to take notes. The caller then notes all parts that exist, as due at once.
-    pub(crate) fn turn_on(&self) {
-        self.is_on.store(true, Ordering::SeqCst);
-    }
-
-    pub(crate) fn is_on(&self) -> bool {
-        self.is_on.load(Ordering::SeqCst)
+        Expiring { earliest_ms: Mutex::default() }
     }
 
     /// Notes that a value in `part` is due from `at_ms` on. 0 stands for no such value.
     pub(crate) fn note(&self, part: P, at_ms: u64) {
-        if at_ms > 0 && self.is_on() {
+        if at_ms > 0 {
             let mut earliest_ms = self.earliest_ms.lock();
             earliest_ms.entry(part).and_modify(|ms| *ms = at_ms.min(*ms)).or_insert(at_ms);
         }

@@ -49,7 +49,7 @@ impl Replica {
         merge: impl Future<Output = Result<Standing, E>>,
     ) -> Result<Standing, E> {
         let mut holds = true;
-        if let Some(seen) = claim.seen.as_ref().filter(|_| !claim.is_unpromised()) {
+        if let Some(seen) = &claim.seen {
             self.promises.raise(key.position, claim.ballot);
             holds = self.read_state(key).await.is_ok_and(|state| seen.includes(state.context()));
         }

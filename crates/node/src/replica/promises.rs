@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_proto::{Actor, Ballot, Digest, PutId, State};
 use dynkv_ring::Position;
-use dynkv_vclock::{CausalContext, HybridTime};
+use dynkv_vclock::CausalContext;
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -58,14 +58,6 @@ pub(crate) struct Claim {
     pub(crate) ballot: Ballot,
     pub(crate) written: Digest,
     pub(crate) seen: Option<CausalContext<Actor>>,
-}
-
-impl Claim {
-    /// Whether the leader has asked for no promises, because it has not learned of the feature
-    /// `resilience`. No real ballot has this time.
-    pub(crate) fn is_unpromised(&self) -> bool {
-        self.ballot.0 == HybridTime::MIN
-    }
 }
 
 impl Promises {
@@ -150,18 +142,8 @@ impl Promises {
         holds: bool,
         standing: Standing,
     ) -> Standing {
-        if claim.is_unpromised() {
-            return self.end_unpromised(position, standing);
-        }
         self.with(position, |key| key.written = Some(claim.written));
         if self.release(position, claim.ballot) && holds { standing } else { Standing::Overtaken }
-    }
-
-    /// Like [`end`](Promises::end), for a write whose leader has asked for no promises. A leader
-    /// that has a promise of this replica may have missed that write.
-    pub(crate) fn end_unpromised(&self, position: Position, standing: Standing) -> Standing {
-        let has_promised = self.keys.lock().get(&position).is_some_and(|it| it.promised.is_some());
-        if has_promised { Standing::Overtaken } else { standing }
     }
 
     /// The put that has written `encoded`, if no other write lies beside it. If merges can discard

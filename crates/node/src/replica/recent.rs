@@ -30,10 +30,6 @@ impl<K: Ord, V: Default> Recent<K, V> {
         self.young.1.entry(key).or_insert_with_key(|key| self.old.1.remove(key).unwrap_or_default())
     }
 
-    pub(super) fn get(&self, key: &K) -> Option<&V> {
-        self.young.1.get(key).or_else(|| self.old.1.get(key))
-    }
-
     /// Whether all entries of the last retry window are still there.
     pub(super) fn is_complete(&self) -> bool {
         self.old.0.elapsed() >= RETRY_WINDOW

@@ -274,8 +274,6 @@ impl Records {
         at: &RecordAt,
         summary: RecordSummary,
     ) {
-        // Until the feature is enabled, 0.1.2 must be able to read the entry.
-        let summary = if self.expiring.is_on() { summary } else { summary.coarse() };
         self.expiring.note(partition_of(&at.record), summary.garbage.freeable_ms);
         self.ending.note(partition_of(&at.record), summary.garbage.last_cutoff_ms);
         tx.put(Space::Digests, index_key(place, &at.record), index_value(summary));

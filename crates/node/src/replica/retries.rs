@@ -51,7 +51,15 @@ impl Replica {
             (PutOutcome::Applied | PutOutcome::AppliedPerhapsTwice, Some(record)) => record.state,
             _ => Bytes::new(),
         };
-        Ok((PutLookupReply { outcome: seen, actor: dot.actor, counter: dot.counter, stamp }, state))
+        let reply = PutLookupReply {
+            outcome: seen,
+            actor: dot.actor,
+            counter: dot.counter,
+            stamp,
+            forwarded_to: self.forwards.receivers(put_id, attempt),
+            has_won: self.forwards.has_won(put_id),
+        };
+        Ok((reply, state))
     }
 
     /// See [`PutIds::is_repeated`].

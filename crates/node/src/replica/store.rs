@@ -12,7 +12,7 @@ use crate::{
     partitions::{Partitions, Standing},
     replica::{
         actor::Actors,
-        crowded::{Crowded, Joins},
+        crowded::Crowded,
         damaged::Damaged,
         forwards::Forwards,
         hanging::WaitingReads,
@@ -40,7 +40,8 @@ pub(crate) struct Replica {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) damaged: Damaged,
     pub(crate) crowded: Crowded,
-    pub(crate) joins: Joins,
+    /// The maps with a [`JoinStep`](dynkv_state::JoinStep).
+    pub(crate) due_joins: Crowded,
     pub(crate) promises: Promises,
     pub(crate) forwards: Forwards,
     pub(crate) env: Arc<Env>,
@@ -69,7 +70,7 @@ impl Replica {
             partitions,
             damaged: Damaged::new(metrics.clone()),
             crowded: Crowded::default(),
-            joins: Joins::default(),
+            due_joins: Crowded::default(),
             promises: Promises::new(),
             forwards: Forwards::new(),
             waiting_reads: WaitingReads::default(),

@@ -268,7 +268,7 @@ impl Replica {
             Err(_) => operation.is_once(),
         };
         if facts.joining.is_some_and(has_step) {
-            self.joins.due.note(&at.record);
+            self.due_joins.note(&at.record);
         }
         let Applied { state, encoded, receipt, .. } = applied.map_err(refused)?;
         if let Some(quota) = self.records.sizes.quota(&at.record)
@@ -284,9 +284,6 @@ impl Replica {
     fn add_facts(&self, at: &RecordAt, found: Option<&Bytes>, request: &mut ToWrite) {
         let (facts, put_id) = (&mut request.facts, request.operation.put_id());
         facts.floor_ms = self.partitions.promised(partition_of(&at.record)).floor_ms();
-        if self.joins.are_possible.load(Ordering::SeqCst) {
-            facts.joining.get_or_insert_default();
-        }
         facts.earlier_attempt = put_id.and_then(|id| self.put_ids().dot(id));
         // With the time of its first ballot, the version would lose against a rival that no replica
         // here has seen yet. So a conditional retry writes it again, if it is still alone.

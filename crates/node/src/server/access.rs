@@ -3,21 +3,19 @@
 use std::collections::BTreeSet;
 
 use dynkv_net::{PeerName, Responder, Right};
-use dynkv_proto::{Failure, FailureCode, Feature, Frame, kinds};
+use dynkv_proto::{Failure, FailureCode, Frame, NodeInfo, TooOld, kinds};
 
 use super::audit;
-use crate::{cluster::NotServing, core::Core, membership::features};
+use crate::{cluster::NotServing, core::Core};
 
-/// Checks the `right` and the `feature` that a request needs, and logs administrative requests.
+/// Checks the `right` that a request needs, and logs administrative requests.
 pub(super) fn admit(
     core: &Core,
     peer: &PeerName,
     frame: &Frame,
     right: Right<'_>,
-    feature: Option<Feature>,
     responder: &mut Responder,
 ) -> Result<(), Failure> {
-    debug_assert_eq!(feature, Feature::of_kind(frame.kind), "senders expect another feature");
     check_right(peer, right)?;
     check_serving(core, peer, frame.kind)?;
     // Gossip tells a removed node of its removal, and takes nothing from it.
@@ -29,7 +27,13 @@ pub(super) fn admit(
         let message = format!("node {node} was removed from the cluster");
         return Err(Failure::not_done(FailureCode::NotServing, message));
     }
-    feature.map_or(Ok(()), |feature| features::check_kind(core, frame.kind, feature))?;
+    // A node that was too old needs these two kinds before it can announce its upgrade.
+    if let Some(node) =
+        peer.node_id().filter(|_| !matches!(frame.kind, kinds::GOSSIP | kinds::VIEW))
+    {
+        let refusal = |error: TooOld| Failure::not_done(FailureCode::NotServing, error.to_string());
+        core.cluster.addresses.check_release(node).map_err(refusal)?;
+    }
     // A piece needs the ticket of a `BeginFetch`, which is logged.
     if right == Right::Administer && frame.kind != kinds::FETCH_PIECE {
         audit::log(frame, responder);
@@ -70,4 +74,13 @@ fn check_serving(core: &Core, peer: &PeerName, kind: u16) -> Result<(), Failure>
         }
         _ => Ok(()),
     }
+}
+
+/// The answer to a message of a kind that this version does not know.
+pub(super) fn unknown_kind(core: &Core, kind: u16) -> Failure {
+    let NodeInfo { id, version, .. } = &core.cluster.me;
+    let message = format!(
+        "node {id} (dynkv {version}) does not know messages of kind {kind}: upgrade this node or its caller, whichever is older"
+    );
+    Failure::not_done(FailureCode::UnknownKind, message)
 }

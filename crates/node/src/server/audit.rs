@@ -7,8 +7,8 @@ use dynkv_proto::{
     BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND,
     BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketOneLife,
     BucketQuorum, BucketQuota, BucketTtl, Create, CreateSnapshot, DrainHints, FEATURE_CHANGE_KIND,
-    Failure, FeatureChange, Frame, LimitTransfers, Message, Outcome, Propose, RecoveryChange,
-    Repair, Restore, Revocation, SetBackgroundShare, Verify, kinds,
+    Failure, Feature, Frame, LimitTransfers, Message, Outcome, Propose, RecoveryChange, Repair,
+    Restore, Revocation, SetBackgroundShare, Verify, kinds,
 };
 use dynkv_ring::{Change, Entry};
 
@@ -88,7 +88,7 @@ fn of_change(change: &Change) -> String {
             BucketQuorum::from_payload(payload).ok().map(|quorum| format!("{quorum:?}"))
         }
         Change::Other { kind: FEATURE_CHANGE_KIND, payload } => {
-            FeatureChange::from_payload(payload).ok().map(|it| format!("enable {}", it.name))
+            Feature::from_payload(payload).ok().map(|it| format!("enable {}", it.name))
         }
         _ => Revocation::from_change(change)
             .map(|revocation| format!("revoke {revocation}"))

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use dynkv_proto::{
-    Element, Failure, FailureCode, FullInspectKeyReply, InspectKey, KEY_BYTES_MAX, State,
-    StoredState, StoredVersion, VersionDetails, check_bucket_name,
+    Element, Failure, FailureCode, InspectKey, InspectKeyReply, KEY_BYTES_MAX, State, StoredState,
+    StoredVersion, VersionDetails, check_bucket_name,
 };
 use dynkv_ring::NodeId;
 
@@ -18,7 +18,7 @@ use crate::{
 pub(crate) fn inspect_key(
     core: &Core,
     request: InspectKey,
-) -> Result<(FullInspectKeyReply, Bytes), Failure> {
+) -> Result<(InspectKeyReply, Bytes), Failure> {
     let view = core.cluster.view();
     let refused = |code, message: String| Failure::not_done(code, message);
     core.cluster
@@ -58,10 +58,7 @@ pub(crate) fn inspect_key(
         }
     }
     let incarnation = core.replica.incarnation();
-    Ok((
-        FullInspectKeyReply { node: me, home, states, damaged, incarnation, details },
-        Bytes::new(),
-    ))
+    Ok((InspectKeyReply { node: me, home, states, damaged, incarnation, details }, Bytes::new()))
 }
 
 fn shown(

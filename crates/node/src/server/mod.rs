@@ -16,9 +16,8 @@ use std::sync::Arc;
 
 use dynkv_net::{Handler, PeerName, Responder, Right};
 use dynkv_proto::{
-    self as proto, ChangeMap, Clock, DrainHints, EditMap, Failure, FailureCode, Feature, Frame,
-    FullPutWith, GcAskBatch, GcClock, GcClockReply, GcDecideBatch, GcDropBatch, GcDropBefore,
-    GcMarks, GcMarksReply, GcPrepareBatch, Get, Gossip as GossipRequest, Health, InspectKey,
+    self as proto, Clock, DrainHints, EditMap, Failure, FailureCode, Frame, GcAskBatch,
+    GcDecideBatch, GcDropBatch, GcPrepareBatch, Get, Gossip as GossipRequest, Health, InspectKey,
     LimitTransfers, List, ListMany, Message, Metrics, MetricsReply, Progress, Propose, Put,
     Redundancy, Refill, Repair, RepairStatus, Scope, Scoped, SetBackgroundShare,
     SetBackgroundShareReply, Status, StopRepair, StopVerify, Transfers as TransfersRequest,
@@ -36,7 +35,7 @@ use crate::{
     coordinator::{Coordinated, Coordinator},
     core::{Core, placement::exchange, transfers::Transfers},
     gc::{self, GarbageCollector, keepers},
-    membership::{MembershipChanges, features, gossip::Gossip},
+    membership::{MembershipChanges, gossip::Gossip},
     moves::{
         admission::Admission,
         reconfig::Reconfiguration,
@@ -90,21 +89,19 @@ impl Server {
         mut responder: Responder,
     ) {
         let core = &self.core;
-        // Newer clients recognise an older node by this failure.
-        let unknown = || features::unknown_kind(&core.cluster, frame.kind);
+        let unknown = || access::unknown_kind(core, frame.kind);
         // The name of a node has passed this check, and has an id.
         let sender = || {
             check_right(peer, Right::Replicate)?;
             let no_id = || Failure::not_done(FailureCode::Forbidden, format!("{peer} is no node"));
             peer.node_id().copied().ok_or_else(no_id)
         };
-        // Each row is `kinds, right => handler` or `kinds, right, feature => handler`.
+        // Each row is `kinds, right => handler`.
         macro_rules! routes {
-            ($($kinds:pat, $right:ident $(, $feature:ident)? => $handler:expr,)*) => {
+            ($($kinds:pat, $right:ident => $handler:expr,)*) => {
                 match frame.kind {
                     $($kinds => {
-                        let feature = None$(.or(Some(Feature::$feature)))?;
-                        match admit(core, peer, &frame, Right::$right, feature, &mut responder) {
+                        match admit(core, peer, &frame, Right::$right, &mut responder) {
                             Ok(()) => $handler,
                             Err(failure) => send::<Failure>(responder, Err(failure)),
                         }
@@ -121,7 +118,7 @@ impl Server {
         let from = (&**peer, scope);
         // The bucket is known only after decoding, so the handlers check the right to a bucket.
         routes! {
-            SCOPED, Connect, Regions => match decode(&frame) {
+            SCOPED, Connect => match decode(&frame) {
                 Ok(Scoped { kind: SCOPED, .. }) => send::<Failure>(responder, Err(unknown())),
                 Ok(Scoped { scope, kind, header, .. }) => {
                     let inner = Frame { kind, header: header.0, body: frame.body };
@@ -131,22 +128,21 @@ impl Server {
             },
             GET, Connect => self.coordinate::<Get>(from, frame, responder),
             PUT, Connect => self.coordinate::<Put>(from, frame, responder),
-            PUT_WITH, Connect, Data => self.coordinate::<FullPutWith>(from, frame, responder),
-            CHANGE_MAP, Connect, Data => self.coordinate::<ChangeMap>(from, frame, responder),
-            RESTORE, Administer, Data => self.coordinate::<proto::Restore>(from, frame, responder),
-            EDIT_MAP, Connect, Counters => self.coordinate::<EditMap>(from, frame, responder),
-            TOUCH, Connect, Counters => self.coordinate::<proto::FullTouch>(from, frame, responder),
-            CLOCK, Connect, Data => inline(frame, responder, |Clock { partition }| {
+            PUT_WITH, Connect => self.coordinate::<proto::PutWith>(from, frame, responder),
+            RESTORE, Administer => self.coordinate::<proto::Restore>(from, frame, responder),
+            EDIT_MAP, Connect => self.coordinate::<EditMap>(from, frame, responder),
+            TOUCH, Connect => self.coordinate::<proto::Touch>(from, frame, responder),
+            CLOCK, Connect => inline(frame, responder, |Clock { partition }| {
                 Ok(bare(self.coordinator.clock(partition)))
             }),
             LIST, Connect => self.coordinate::<List>(from, frame, responder),
-            LIST_ALL, Connect, Data => self.coordinate::<proto::ListAll>(from, frame, responder),
-            LIST_MANY, Connect, Resilience => self.coordinate::<ListMany>(from, frame, responder),
-            WATCH_START, Connect, Data => inline(frame, responder, |request: WatchStart| {
+            LIST_ALL, Connect => self.coordinate::<proto::ListAll>(from, frame, responder),
+            LIST_MANY, Connect => self.coordinate::<ListMany>(from, frame, responder),
+            WATCH_START, Connect => inline(frame, responder, |request: WatchStart| {
                 check_right(peer, Right::Read(&request.bucket))?;
                 Ok((self.watches.start(&request)?, resizing::replica_counts(core)))
             }),
-            WATCH_POLL, Connect, Data => {
+            WATCH_POLL, Connect => {
                 let may =
                     |poll: WatchPoll| check_right(peer, Right::Read(&poll.bucket)).map(|()| poll);
                 match decode(&frame).and_then(may) {
@@ -157,10 +153,10 @@ impl Server {
 
             REPLICA_GET, Replicate => replica::replica_get(core, frame, responder),
             REPLICA_PUT, Replicate => replica::replica_put(core, frame, responder),
-            PROMISE, Replicate, Resilience => {
+            PROMISE, Replicate => {
                 spawned(core, frame, responder, replica::promise_and_read);
             },
-            PROMISED_PUT, Replicate, Resilience => {
+            PROMISED_PUT, Replicate => {
                 let state = frame.body.clone();
                 spawned(core, frame, responder, |core, request| {
                     replica::promised_put(core, request, state)
@@ -169,7 +165,7 @@ impl Server {
             REPLICA_LIST, Replicate => {
                 inline(frame, responder, |request| replica::replica_list(core, &request));
             },
-            REPLICA_LIST_MANY, Replicate, Resilience => {
+            REPLICA_LIST_MANY, Replicate => {
                 spawned(core, frame, responder, replica::list_many);
             },
             FIND_REPETITION, Replicate => inline(frame, responder, |request| {
@@ -370,16 +366,16 @@ impl Server {
                     self.gossip.answer(sender()?, &message)
                 });
             },
-            ENROL, Replicate, Keepers => {
+            ENROL, Replicate => {
                 let from = sender();
                 spawned(core, frame, responder, |core, request| async move {
                     keepers::enrol::answer(&core, from?, request).await.map(bare)
                 });
             },
-            ROLL_CALL, Replicate, Keepers => inline(frame, responder, |request| {
+            ROLL_CALL, Replicate => inline(frame, responder, |request| {
                 keepers::roll_call::answer(core, request).map(bare)
             }),
-            KEEPER_LIST, Replicate, Keepers => inline(frame, responder, |request| {
+            KEEPER_LIST, Replicate => inline(frame, responder, |request| {
                 Ok(bare(keepers::succeed::answer(core, &request)))
             }),
             ADMIT, Replicate => {
@@ -389,34 +385,34 @@ impl Server {
                 });
             },
 
-            GC_ASK_BATCH, Replicate, Resilience => inline(frame, responder, |request: GcAskBatch| {
+            GC_ASK_BATCH, Replicate => inline(frame, responder, |request: GcAskBatch| {
                 core.cluster.serving(&core.cluster.view())?;
                 let marks = gc::answer::marks(core, &request.partitions);
                 marks.map(bare).map_err(|refusal| gc::answer::failure(core, refusal))
             }),
-            GC_ASK_KEEPER, Replicate, Keepers => {
+            GC_ASK_KEEPER, Replicate => {
                 self.collect(frame, responder, |core, request| async move {
                     gc::answer::marks_of_keeper(&core, request)
                 });
             },
-            GC_PREPARE_BATCH, Replicate, Resilience => {
+            GC_PREPARE_BATCH, Replicate => {
                 let epochs = frame.body.as_chunks().0.iter().copied().map(u64::from_be_bytes);
                 let epochs = epochs.collect();
                 self.collect(frame, responder, |core, request: GcPrepareBatch| async move {
                     gc::answer::prepare(&core, request.rounds, epochs).await
                 });
             },
-            GC_DECIDE_BATCH, Replicate, Resilience => {
+            GC_DECIDE_BATCH, Replicate => {
                 self.collect(frame, responder, |core, request: GcDecideBatch| async move {
                     gc::answer::decide(&core, request.rounds).await
                 });
             },
-            GC_DROP_BATCH, Replicate, Resilience => {
+            GC_DROP_BATCH, Replicate => {
                 self.collect(frame, responder, |core, request: GcDropBatch| async move {
                     gc::answer::drop_all(&core, request.rounds, request.cutoff_ms).await
                 });
             },
-            GC_OFFER, Replicate, Resilience => {
+            GC_OFFER, Replicate => {
                 let gc = self.gc.clone();
                 self.collect(
                     frame,
@@ -424,28 +420,6 @@ impl Server {
                     |_, offer| async move { gc.take_offer(offer).await },
                 );
             },
-            GC_PREPARE, Replicate => self.collect(frame, responder, gc::answer::prepare_one),
-            GC_DECIDE, Replicate => self.collect(frame, responder, gc::answer::decide_one),
-            GC_DROP, Replicate => self.collect(frame, responder, |core, request| async move {
-                gc::answer::drop_garbage(&core, request, 0).await
-            }),
-            GC_DROP_BEFORE, Replicate, Data => {
-                self.collect(frame, responder, |core, request: GcDropBefore| async move {
-                    gc::answer::drop_garbage(&core, request.drop, request.cutoff_ms).await
-                });
-            },
-            GC_CLOCK, Replicate, Data => inline(frame, responder, |request: GcClock| {
-                let marks = core.partitions.announced(request.partition);
-                gc::answer::check_unlimited(core).map_err(|it| gc::answer::failure(core, it))?;
-                core.cluster.serving(&core.cluster.view())?;
-                Ok(bare(GcClockReply { marks, wall_ms: core.env.wall_ms() }))
-            }),
-            GC_MARKS, Replicate => inline(frame, responder, |request: GcMarks| {
-                let marks = core.partitions.announced(request.partition);
-                gc::answer::check_unlimited(core).map_err(|it| gc::answer::failure(core, it))?;
-                core.cluster.serving(&core.cluster.view())?;
-                Ok(bare(GcMarksReply { marks }))
-            }),
 
             TRANSFERS, Inspect => {
                 inline(frame, responder, |_: TransfersRequest| Ok(bare(self.transfers.status())));
@@ -467,11 +441,10 @@ impl Server {
                     )),
                 });
             },
-            REDUNDANCY, Inspect => inline(frame, responder, |Redundancy { spread_for }| {
-                let new_disk = spread_for.map(|disk| sender().map(|node| (node, disk)));
-                Ok(bare(self.redundancy.answer(new_disk.transpose()?)))
+            REDUNDANCY, Inspect => inline(frame, responder, |_: Redundancy| {
+                Ok(bare(self.redundancy.answer()))
             }),
-            REFILL, Replicate, Resilience => {
+            REFILL, Replicate => {
                 let (from, is_narrow) = (sender(), !frame.body.is_empty());
                 spawned(&self.redundancy, frame, responder, |watch, request: Refill| async move {
                     Ok(bare(watch.answer_refill(from?, &request, is_narrow).await))
@@ -484,26 +457,26 @@ impl Server {
             | BEGIN_FETCH..=DELETE_SNAPSHOT, Administer => {
                 snapshots::handle(&self.snapshots, &self.redundancy, frame, responder);
             },
-            RECONFIG_PREPARE, Replicate, Moving => {
+            RECONFIG_PREPARE, Replicate => {
                 let layouts = frame.body.first_chunk().copied().map_or(0, u32::from_be_bytes);
                 spawned(&self.reconfig, frame, responder, |reconfig, request| async move {
                     reconfig.answer_prepare(request, layouts).await.map(bare)
                 });
             },
-            RECONFIG_ACCEPT, Replicate, Moving => {
+            RECONFIG_ACCEPT, Replicate => {
                 spawned(&self.reconfig, frame, responder, |reconfig, request| async move {
                     reconfig.answer_accept(request).await.map(bare)
                 });
             },
-            RECONFIG_JOIN, Replicate, Moving => {
+            RECONFIG_JOIN, Replicate => {
                 spawned(&self.reconfig, frame, responder, |reconfig, request| async move {
                     reconfig.answer_copy(request).await.map(bare)
                 });
             },
-            RECONFIG_READY, Replicate, Moving => {
+            RECONFIG_READY, Replicate => {
                 inline(frame, responder, |request| Ok(bare(self.reconfig.answer_ready(&request))));
             },
-            RECONFIG_EXCHANGE, Replicate, Moving => {
+            RECONFIG_EXCHANGE, Replicate => {
                 spawned(core, frame, responder, |core, request| async move {
                     Ok(bare(exchange::answer(&core, request).await))
                 });

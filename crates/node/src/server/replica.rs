@@ -6,9 +6,9 @@ use bytes::Bytes;
 use dynkv_net::{Class, Responder};
 use dynkv_partition::Service;
 use dynkv_proto::{
-    Conflict, Failure, FailureCode, Frame, FullPutLookupReply, ListBuckets, ListBucketsReply,
-    Promise, PromiseReply, PromisedPut, PutLookup, ReplacingPut, ReplicaGet, ReplicaGetReply,
-    ReplicaList, ReplicaListMany, ReplicaListManyReply, ReplicaListReply, ReplicaPutReply, Stamp,
+    Conflict, Failure, FailureCode, Frame, ListBuckets, ListBucketsReply, Promise, PromiseReply,
+    PromisedPut, PutLookup, PutLookupReply, ReplicaGet, ReplicaGetReply, ReplicaList,
+    ReplicaListMany, ReplicaListManyReply, ReplicaListReply, ReplicaPut, ReplicaPutReply, Stamp,
 };
 use dynkv_ring::{PartitionId, Position};
 use tokio::time::{Instant, sleep};
@@ -139,7 +139,7 @@ fn read_replica(
 pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) {
     core.metrics.replica_writes.inc();
     let class = responder.class();
-    let prepared = decode::<ReplacingPut>(&frame).and_then(|request| {
+    let prepared = decode::<ReplicaPut>(&frame).and_then(|request| {
         let (key, conflict) = key(core, request.bucket, request.key.0)?;
         let mut incoming = Incoming::verify(frame.body, request.stamp.1)
             .map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))?;
@@ -177,12 +177,11 @@ pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) 
         None => {
             let core = core.clone();
             let done = {
-                let (core, position) = (core.clone(), key.position);
-                move |mut result: Result<Standing, MergeError>| {
-                    if is_unpromised {
-                        result =
-                            result.map(|it| core.replica.promises.end_unpromised(position, it));
-                    }
+                let core = core.clone();
+                move |result: Result<Standing, MergeError>| {
+                    // A leader with a promise of this replica may have missed such a write.
+                    let result =
+                        if is_unpromised { result.map(|_| Standing::Overtaken) } else { result };
                     answer(result.map_err(|error| take_failure(&core, &error)));
                 }
             };
@@ -329,7 +328,7 @@ const PUT_END_POLL: Duration = Duration::from_millis(5);
 pub(super) async fn put_lookup(
     core: &Core,
     request: PutLookup,
-) -> Result<(FullPutLookupReply, Bytes), Failure> {
+) -> Result<(PutLookupReply, Bytes), Failure> {
     promise(core, &request.bucket, &request.key, request.stamp).await?;
     let (key, conflict) = key(core, request.bucket, request.key.0)?;
     // If this node still writes the put, its answer is certain a moment later.
@@ -342,9 +341,5 @@ pub(super) async fn put_lookup(
     let answer =
         move |replica: &Replica| replica.answer_put_seen(&key, &place, conflict, put_id, attempt);
     let answered = core.replica.read_without_delay(answer).await;
-    let (reply, state) = answered.map_err(|error| storage_failure(core, &error))?;
-    let mut reply = FullPutLookupReply::from(reply);
-    reply.forwarded_to = core.replica.forwards.receivers(put_id, attempt);
-    reply.has_won = core.replica.forwards.has_won(put_id);
-    Ok((reply, state))
+    answered.map_err(|error| storage_failure(core, &error))
 }

@@ -9,8 +9,8 @@ use crate::core::Core;
 pub(super) fn check_unscoped(core: &Core, kind: u16) -> Result<(), Failure> {
     let view = Scope::is_required(kind).then(|| core.cluster.view());
     let Some(view) = view.filter(|view| view.has_n_changed) else { return Ok(()) };
-    let message = "the cluster has changed its number of replicas, so this client can no longer list, export or watch: upgrade the client or its gateway to dynkv 0.1.4 or later";
-    // Only this code ends a watch. The digest tells newer clients to refresh their view instead.
+    let message = "the cluster has changed its number of replicas, and this client has missed that: it must refresh its view";
+    // Only this code ends a watch. The digest tells a client to refresh its view instead.
     Err(Failure { view: view.digest, ..Failure::not_done(FailureCode::Forbidden, message) })
 }
 

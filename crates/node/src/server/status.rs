@@ -81,7 +81,7 @@ pub(super) fn status(core: &Core, started: Instant, gc_paused: String) -> Status
         hints: load.hints,
         oldest_hint_s: load.oldest_hint_s,
         gc_paused,
-        features: core.cluster.knows.clone(),
+        level: core.cluster.knows,
         live_bytes: stats.live_bytes,
         disk_problem: core
             .replica
@@ -105,8 +105,8 @@ pub(super) fn holding(core: &Core, laggards: &Laggards, request: &Holding) -> Ho
         None => core.partitions.report(core.partitions.own().into_iter().map(|it| it.0)),
     };
     (reply.view, reply.is_serving, reply.is_placed) = (view.digest, is_serving, all_placed(core));
-    (reply.is_refilling, reply.is_in_memory) =
-        (is_refilling(storage), Some(storage.is_in_memory()));
+    reply.is_refilling = is_refilling(storage);
+    reply.is_in_memory = storage.is_in_memory();
     reply.is_restored = core.cluster.is_admitted()
         && core.cluster.awaits_most_hosts()
         && core.cluster.refused().is_none();

@@ -40,7 +40,7 @@ pub(super) struct Header {
     pub(super) time_ms: u64,
     /// Whose store it is.
     pub(super) identity: Identity,
-    /// The number that the files of all nodes have in common; 0 before 0.1.3.
+    /// The number that the files of all nodes have in common; 0 if the file has none.
     #[serde(default)]
     pub(super) set: u64,
     /// The number of files of the set that make up the whole cluster at one moment. 0 if a member

@@ -18,7 +18,9 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use dynkv_proto::{Answer, Buckets, Digest, Holdings, Marks, Round, State};
+use dynkv_proto::{
+    Answer, Buckets, Digest, Features, FormerQuorums, Holdings, Marks, Round, State,
+};
 use dynkv_ring::{History, Membership, NodeId};
 
 use crate::{
@@ -138,8 +140,8 @@ impl MergedSnapshots {
         self.history.founding().map(|_| Buckets::fold(&Membership::fold(&self.history)))
     }
 
-    /// Why the files may lack writes because partitions were moving. Release 0.1.4 has called such
-    /// backups complete.
+    /// Why the files may lack writes because partitions were moving. A manifest may call such a
+    /// backup complete.
     pub fn gap_of_move(&self) -> Option<String> {
         let (holdings, sources) = self.holdings();
         let is_moving = holdings.iter().any(|(_, placement)| !placement.is_planned);
@@ -149,8 +151,8 @@ impl MergedSnapshots {
         }
     }
 
-    /// Why the files may lack writes because some disks were new. Releases before 0.1.6 have called
-    /// such backups complete.
+    /// Why the files may lack writes because some disks were new. A manifest may call such a
+    /// backup complete.
     pub fn gap_of_new_disks(&self) -> Option<String> {
         let new = self.files.iter().filter(|file| !file.is_filled).map(|file| file.node.as_str());
         let new = Some(Vec::from_iter(new).join(", ")).filter(|new| !new.is_empty())?;
@@ -174,18 +176,24 @@ impl MergedSnapshots {
 
     /// The holdings according to the files, and their nodes.
     fn holdings(&self) -> (Holdings, BTreeSet<NodeId>) {
+        let membership = Membership::fold(&self.history);
+        // Only the running cluster could tell the laggards, and the manifest has its verdict. But
+        // below the floor, that verdict has not asked whether hosts have counted as one.
+        let is_below_floor = Features::fold(&self.history).check_floor().is_err();
+        let stages = FormerQuorums::fold(&self.history, &membership).stages();
+        let members = membership.members().map(|state| (state.member.id, stages));
+        let laggards = Vec::from_iter(members.filter(|_| is_below_floor));
         let reply = |file: &NodeFile| {
             let node = file.node.parse().ok()?;
             let mut reply = Partitions::report_stored(self.history.founding()?, node, &file.cells)?;
             reply.view = Digest(u128::from_be_bytes(self.history.digest()));
             reply.is_serving = file.is_filled;
-            // Only the running cluster could tell these, and the manifest has its verdict.
-            reply.laggards = Some(Vec::new());
+            reply.laggards = Some(laggards.clone());
             Some((node, reply))
         };
         let replies = BTreeMap::from_iter(self.files.iter().filter_map(reply));
         let sources = replies.keys().copied().collect();
-        (Holdings::new(&self.history, Membership::fold(&self.history), replies), sources)
+        (Holdings::new(&self.history, membership, replies), sources)
     }
 
     /// Visits each chosen bucket and key once, with its merged state. If copies of chosen keys were

@@ -12,6 +12,7 @@ use thiserror::Error;
 
 use crate::{
     cluster::{HISTORY, NODES, disk::AWAITS_HOSTS, merge_piece},
+    migration,
     snapshots::file::Reader,
     support::{
         data_dir::{self, DataDirError},
@@ -70,7 +71,7 @@ pub fn snapshot_node(file: &Path) -> Result<NodeId, RestoreError> {
     node.map_err(|error| RestoreError::File { path: file.into(), error })
 }
 
-/// The number that `file` has in common with the other files of its snapshot; 0 before 0.1.3.
+/// The number that `file` has in common with the other files of its snapshot, or 0.
 ///
 /// # Errors
 /// [`RestoreError::File`].
@@ -141,23 +142,21 @@ pub fn restore_absent(
     restore(file, data_dir, None, generation, !is_elsewhere, Some(node))
 }
 
-/// Adds the start of a generation, by default the next one, to the stored history of `node`.
+/// Adds the start of a generation, by default the next one, to the history of `node`.
 ///
 /// # Errors
 /// [`RestoreError`].
 pub fn begin_generation(
-    stored: &mut Bytes,
+    history: &mut History,
     node: &str,
     generation: Option<u16>,
 ) -> Result<u16, RestoreError> {
-    let mut history = History::from_bytes(stored).map_err(damaged)?;
-    let found = Recoveries::fold(&history).generation();
+    let found = Recoveries::fold(history).generation();
     let generation = generation.unwrap_or(found.saturating_add(1));
     if generation <= found {
         return Err(RestoreError::Generation { found });
     }
-    append(&mut history, node, &RecoveryChange::Restored(generation))?;
-    *stored = history.to_bytes().into();
+    append(history, node, &RecoveryChange::Restored(generation))?;
     Ok(generation)
 }
 
@@ -188,9 +187,7 @@ fn restore(
         (identity.node, identity.disk) = (node.to_string(), env.random().max(1));
     }
     let set = Some(reader.header.set).filter(|set| *set != 0 && new_disk.is_none());
-    let format =
-        if set.is_some() { data_dir::FORMAT_OF_PARTS } else { data_dir::FORMAT_OF_COUNTERS };
-    identity.format = identity.format.max(format);
+    identity.format = data_dir::FORMAT;
     let mut restored = Restored {
         node: identity.node.clone(),
         time_ms: reader.header.time_ms,
@@ -201,7 +198,7 @@ fn restore(
         let mut new = Filler::new(FjallStorage::open(path, &FjallOptions::default())?);
         let mut history = History::new();
         while let Some((space, key, value)) = reader.next().map_err(unreadable)? {
-            if new_disk.is_none() && space == Space::Meta && key.starts_with(&HISTORY) {
+            if space == Space::Meta && key.starts_with(&HISTORY) {
                 merge_piece(&mut history, &value).map_err(damaged)?;
                 continue;
             }
@@ -213,19 +210,18 @@ fn restore(
             }
         }
         if !history.is_empty() {
-            let mut base = history.to_bytes().into();
-            restored.generation = Some(begin_generation(&mut base, &identity.node, generation)?);
-            if let Some((generation, set)) = restored.generation.zip(set) {
-                let mut history = History::from_bytes(&base).map_err(damaged)?;
-                append(
-                    &mut history,
-                    &identity.node,
-                    &RecoveryChange::RestoredFrom { generation, set, nonce: env.random() as u32 },
-                )?;
-                base = history.to_bytes().into();
+            migration::complete(&mut history).map_err(damaged)?;
+            if new_disk.is_none() {
+                let generation = begin_generation(&mut history, &identity.node, generation)?;
+                restored.generation = Some(generation);
+                if let Some(set) = set {
+                    let nonce = env.random() as u32;
+                    let from = RecoveryChange::RestoredFrom { generation, set, nonce };
+                    append(&mut history, &identity.node, &from)?;
+                }
+                new.put(Space::Meta, AWAITS_HOSTS, Bytes::from_static(b"1"))?;
             }
-            new.put(Space::Meta, HISTORY, base)?;
-            new.put(Space::Meta, AWAITS_HOSTS, Bytes::from_static(b"1"))?;
+            new.put(Space::Meta, HISTORY, history.to_bytes().into())?;
         }
         new.write()?;
         Ok::<(), RestoreError>(())

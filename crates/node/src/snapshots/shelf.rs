@@ -58,8 +58,8 @@ impl Shelf {
         self.root.join(SNAPSHOTS)
     }
 
-    /// The file of a snapshot, and its name in 0.1.1. With the node's id in the name, the files of
-    /// all nodes can be copied to one folder.
+    /// The file of a snapshot, with and without the node's id in its name. New files have the id,
+    /// so that those of all nodes can be copied to one folder.
     pub(super) fn files_of(&self, name: &str) -> [PathBuf; 2] {
         [format!("{name}.{}.{COMPLETE}", self.node), format!("{name}.{COMPLETE}")]
             .map(|file| self.folder().join(file))

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_merkle::Span;
-use dynkv_proto::{Feature, TreePosition};
+use dynkv_proto::TreePosition;
 use dynkv_ring::{NodeId, Position};
 use tokio::{
     sync::oneshot,
@@ -53,15 +53,7 @@ const WORK: Work = Work::GarbageCollection;
 
 /// Runs until the node stops.
 pub(crate) async fn free_expired_values(core: Arc<Core>) {
-    let mut changes = core.cluster.subscribe();
-    while !core.cluster.view().features.is_enabled(Feature::Resilience) {
-        changes.changed().await;
-    }
-    // From here on, the store holds entries that older versions cannot read.
-    core.note_format();
     let Replica { records, trees, hints, .. } = &*core.replica;
-    records.expiring.turn_on();
-    hints.expiring.turn_on();
     let mut is_first = true;
     let mut pause = PAUSE_MIN;
     loop {

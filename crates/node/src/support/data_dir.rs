@@ -29,27 +29,8 @@ use crate::{
     },
 };
 
-/// The latest format: that of a store whose maps may have one life.
+/// The format of a directory after this version has run a node on it, or written its store.
 pub(crate) const FORMAT: u32 = 8;
-
-/// The format of a store whose maps may have sums of tallies.
-pub(crate) const FORMAT_OF_SUMS: u32 = 7;
-
-/// The format of a store whose history may have parts, or names a restored backup.
-pub(crate) const FORMAT_OF_PARTS: u32 = 6;
-
-/// The format of a new store, and of one that may have lives, tallies and touched versions.
-pub(crate) const FORMAT_OF_COUNTERS: u32 = 5;
-
-/// The format of a store that may have expiring values and maps.
-pub(crate) const FORMAT_OF_DATA: u32 = 4;
-
-/// The format of an older store with blob files.
-pub(crate) const FORMAT_OF_BLOBS: u32 = 3;
-
-/// An older store has format 1, which older versions open, until its history says that a disk has
-/// returned, was given up or was restored.
-const FORMAT_OF_RECOVERIES: u32 = 2;
 
 /// The folders of a conversion begin with this.
 const CONVERTING: &str = "store.converting-";
@@ -230,7 +211,7 @@ impl DataDir {
                     return Err(DataDirError::Damaged { path: identity_path, reason });
                 }
                 Identity {
-                    format: FORMAT_OF_COUNTERS,
+                    format: FORMAT,
                     cluster: cluster.into(),
                     node: node.to_string(),
                     disk: new_disk,
@@ -292,6 +273,7 @@ impl DataDir {
         let kept = self.path.join(format!("store.damaged-{:016x}-{}", self.disk, self.boot));
         self.disk = new_disk.unwrap_or(self.disk);
         self.identity.disk = self.disk;
+        self.identity.format = FORMAT;
         // The identity is written first: a store that lacks writes must never have the old id.
         write_identity(&self.path, &self.identity)?;
         self.swap(rebuilt, &kept)?;
@@ -332,7 +314,7 @@ impl DataDir {
 
     /// Puts the converted store in the place of the store, and deletes that.
     pub(crate) fn end_conversion(&mut self) -> Result<(), DataDirError> {
-        self.raise_format(FORMAT_OF_BLOBS, self.disk)?;
+        self.raise_format()?;
         self.swap(&self.converting(self.boot), &self.converting(0))?;
         self.remove_copies()
     }
@@ -378,14 +360,14 @@ impl DataDir {
         self.update(Identity { founding: Some(founding), ..self.identity.clone() })
     }
 
-    /// Notes the present id of the store, and that its history has a recovery.
-    pub(crate) fn note_recovery(&mut self, disk: u64) -> Result<(), DataDirError> {
-        self.raise_format(FORMAT_OF_RECOVERIES, disk)
+    /// Notes the present id of the store.
+    pub(crate) fn set_disk(&mut self, disk: u64) -> Result<(), DataDirError> {
+        self.update(Identity { disk, ..self.identity.clone() })
     }
 
-    pub(crate) fn raise_format(&mut self, format: u32, disk: u64) -> Result<(), DataDirError> {
-        let format = format.max(self.identity.format);
-        self.update(Identity { format, disk, ..self.identity.clone() })
+    /// Keeps versions that know only earlier formats from opening the directory.
+    pub(crate) fn raise_format(&mut self) -> Result<(), DataDirError> {
+        self.update(Identity { format: FORMAT, ..self.identity.clone() })
     }
 
     /// Adopts `identity` only once it is on the disk, so that a failed write is repeated.
@@ -583,7 +565,7 @@ mod tests {
         assert!(matches!(open(dir.path(), "other", "n1"), Err(DataDirError::OtherCluster { .. })));
 
         let file = dir.path().join("node.json");
-        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 5", "\"format\": 9");
+        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 8", "\"format\": 9");
         fs::write(&file, &newer).unwrap();
         fs::remove_file(dir.path().join("lock")).unwrap();
         assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Format { found: 9, .. })));

@@ -5,15 +5,15 @@
 mod expiries;
 mod saved;
 
-use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use dynkv_net::Responder;
 use dynkv_proto::{
-    Blob, Digest, Failure, FailureCode, Frame, KEY_BYTES_MAX, PartitionSet, State, WatchPoll,
+    Digest, Failure, FailureCode, Frame, KEY_BYTES_MAX, PartitionSet, State, WatchPoll,
     WatchPollReply, WatchStart, WatchStartReply, WatchedKey, check_bucket_name,
 };
-use dynkv_ring::{PartitionCount, PartitionId, Position};
+use dynkv_ring::{PartitionCount, Position};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore},
@@ -26,12 +26,9 @@ use crate::{
     replica::{
         Replica,
         changes::{Changes, Found, LOGS_MAX},
-        record::{Key, Record, bucket_prefix, shown},
+        record::{Key, shown},
     },
-    support::{
-        storage::{Space, StorageError},
-        tasks,
-    },
+    support::{storage::StorageError, tasks},
     watch::expiries::{Expiries, Left, RESCAN_WORK},
 };
 
@@ -41,10 +38,10 @@ const POLLS_MAX: usize = 10_000;
 /// The longest wait of a poll.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The changed keys in an answer. A listing adds as many records and partitions, counted together.
+/// The changed keys in an answer.
 const PAGE_KEYS: usize = 64;
 
-/// Either part of an answer ends with the record that exceeds this length.
+/// An answer ends with the record that exceeds this length.
 const PAGE_BYTES: usize = 64 * 1024;
 
 /// The answers that are read at once. Other requests take turns with them.
@@ -192,8 +189,7 @@ impl Watches {
         let refuse = |responder: Responder, failure: Failure| {
             responder.send(Frame::new(&failure, Bytes::new()));
         };
-        let from = poll.list_from.as_ref().map_or(0, |(_, key)| key.len());
-        if poll.prefix.len().max(from) > KEY_BYTES_MAX as usize
+        if poll.prefix.len() > KEY_BYTES_MAX as usize
             || poll.partitions.as_bytes().len() > PartitionSet::BYTES_MAX
             || check_bucket_name(&poll.bucket).is_err()
         {
@@ -223,7 +219,8 @@ impl Watches {
         responder: &Responder,
     ) -> Result<(WatchPollReply, Bytes), Failure> {
         let wait = Duration::from_millis(poll.wait_ms.into()).min(WAIT_MAX);
-        let (mut position, mut may_wait) = (poll.position, poll.list_from.is_none());
+        let mut position = poll.position;
+        let mut may_wait = true;
         let (changed, position, is_isolated) = loop {
             let standing = self.serving_standing()?;
             if !poll.partitions.is_subset(&standing.partitions) {
@@ -246,9 +243,14 @@ impl Watches {
                 }
             }
         };
-        let (keys, list_from) = (Vec::new(), None);
-        let reply = WatchPollReply { has_gap: false, keys, position, list_from, is_isolated };
-        if changed.is_empty() && poll.list_from.is_none() || responder.is_closed() {
+        let reply = WatchPollReply {
+            has_gap: false,
+            keys: Vec::new(),
+            position,
+            reserved: (),
+            is_isolated,
+        };
+        if changed.is_empty() || responder.is_closed() {
             return Ok((reply, Bytes::new()));
         }
         let begun = Instant::now();
@@ -265,12 +267,17 @@ impl Watches {
 
     fn gap(&self) -> (WatchPollReply, Bytes) {
         self.core.metrics.watch_gaps.inc();
-        let (keys, list_from) = (Vec::new(), None);
-        let is_isolated = false;
-        (WatchPollReply { has_gap: true, keys, position: 0, list_from, is_isolated }, Bytes::new())
+        let reply = WatchPollReply {
+            has_gap: true,
+            keys: Vec::new(),
+            position: 0,
+            reserved: (),
+            is_isolated: false,
+        };
+        (reply, Bytes::new())
     }
 
-    /// Adds the changed keys to `reply`, and the listed ones for a client of 0.1.2.
+    /// Adds the changed keys to `reply`.
     async fn read(
         &self,
         poll: Arc<WatchPoll>,
@@ -290,7 +297,6 @@ impl Watches {
         };
         let read = core.replica.read_without_delay(move |replica| {
             page.add_changed(replica, changed)?;
-            page.add_listed(replica)?;
             Ok(page)
         });
         let page = read.await.map_err(|error: PageError| {
@@ -330,16 +336,13 @@ struct Page {
 }
 
 impl Page {
-    /// Adds a key. A listing leaves out keys without a value.
-    fn add(&mut self, key: Bytes, state: &State, is_listed: bool) -> Result<(), PageError> {
+    fn add(&mut self, key: Bytes, state: &State) -> Result<(), PageError> {
         let now_ms = if state.has_expiry() { self.now_ms.ok_or(PageError::NoTime)? } else { 0 };
         let position = Position::of(&self.poll.bucket, &key);
         let (state, values) = shown(state, position, now_ms, None, self.view);
-        if !is_listed || !state.versions.is_empty() {
-            self.body.put_slice(&values);
-            let body_bytes = values.len() as u32;
-            self.reply.keys.push(WatchedKey { key: key.into(), state, body_bytes });
-        }
+        self.body.put_slice(&values);
+        let body_bytes = values.len() as u32;
+        self.reply.keys.push(WatchedKey { key: key.into(), state, body_bytes });
         Ok(())
     }
 
@@ -359,47 +362,7 @@ impl Page {
             let record = replica.read(&key)?;
             bytes += key.key.len() + record.as_ref().map_or(0, |record| record.state.len());
             let state = record.map(|record| replica.verify(&record, &key.record)).transpose()?;
-            self.add(key.key, &state.unwrap_or_default(), false)?;
-        }
-        Ok(())
-    }
-
-    fn add_listed(&mut self, replica: &Replica) -> Result<(), PageError> {
-        let poll = self.poll.clone();
-        let Some((first, first_key)) = &poll.list_from else { return Ok(()) };
-        let (mut steps, mut bytes) = (0, 0);
-        for partition in poll.partitions.iter().skip_while(|partition| partition < first) {
-            if steps >= PAGE_KEYS {
-                self.reply.list_from = Some((partition, Blob::default()));
-                break;
-            }
-            let head = bucket_prefix(PartitionId(partition), &poll.bucket);
-            let whole = |tail: &[u8]| [&head[..], tail].concat();
-            let from = if partition == *first { whole(first_key) } else { Vec::new() };
-            let mut records = Vec::new();
-            self.read.insert(partition);
-            replica.storage.scan(
-                Space::Records,
-                &whole(&poll.prefix),
-                &from,
-                &mut |at, value| {
-                    if steps >= PAGE_KEYS || bytes >= PAGE_BYTES {
-                        self.reply.list_from = Some((partition, at.slice(head.len()..).into()));
-                        return ControlFlow::Break(());
-                    }
-                    (steps, bytes) = (steps + 1, bytes + at.len() + value.len());
-                    records.push((at, value));
-                    ControlFlow::Continue(())
-                },
-            )?;
-            for (at, value) in records {
-                let record = Record::decode(value).inspect_err(|_| replica.damaged.note(&at))?;
-                self.add(at.slice(head.len()..), &replica.verify(&record, &at)?, true)?;
-            }
-            if self.reply.list_from.is_some() {
-                break;
-            }
-            steps += 1;
+            self.add(key.key, &state.unwrap_or_default())?;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Keeps the logs of watches through a clean stop, so that their clients need not list again.
 //!
 //! Saved logs are valid only if no record has changed since. So the next change deletes them, and
-//! only the very next run loads them: a run of 0.1.2 in between would not have deleted them.
+//! only the very next run loads them: a run of an earlier release in between may have kept them.
 //!
 //! The logs name keys. So that `dyn compact` erases those, a run deletes the saved logs when it
 //! starts, and saves nothing from before that command.

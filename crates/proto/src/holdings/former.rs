@@ -2,10 +2,19 @@
 //!
 //! A member that has missed the growth still counts with them. It may also keep writes that it has
 //! acknowledged alone. So they apply to each member until another one has seen it catch up.
+//!
+//! A cluster that was founded without the feature `resilience` has counted the nodes of one host
+//! singly. That time is no stage: nodes store and send numbers of stages, and those of the last
+//! release count only the growths.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynkv_ring::{Change, History, Layout, Member, Membership, NodeId};
+use dynkv_ring::{Change, Entry, History, Layout, Member, Membership, NodeId};
+
+use crate::{Feature, Level, quorum_hosts};
+
+/// From this level on, quorums count hosts.
+const COUNTS_HOSTS: Level = Level(6);
 
 /// What made a quorum at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,12 +25,23 @@ pub(super) struct Counting {
     pub(super) counts_nodes: bool,
 }
 
+impl Counting {
+    pub(super) fn most_lenient(self, other: Counting) -> Counting {
+        Counting {
+            replicas: self.replicas.min(other.replicas),
+            counts_nodes: self.counts_nodes || other.counts_nodes,
+        }
+    }
+}
+
 /// The stages of a cluster after which its quorums became larger, the oldest first.
 #[derive(Clone, Debug, Default)]
 pub struct FormerQuorums {
     stages: Vec<Counting>,
     /// For each node that has changed its disk, the number of stages before the latest change.
     before_disk: BTreeMap<NodeId, u32>,
+    /// See [`FormerQuorums::has_counted_singly`].
+    counted_singly: BTreeSet<NodeId>,
 }
 
 /// The nodes on the ring at one point of the history.
@@ -92,7 +112,20 @@ impl FormerQuorums {
                 before.replicas < now.replicas || before.counts_nodes && !now.counts_nodes
             }));
         }
-        FormerQuorums { stages, before_disk }
+        let counted_singly =
+            if has_always_counted_hosts(history) { BTreeSet::new() } else { sharing(membership) };
+        FormerQuorums { stages, before_disk, counted_singly }
+    }
+
+    /// Whether the cluster has outgrown no quorum.
+    pub fn is_empty(&self) -> bool {
+        self.stages.is_empty() && self.counted_singly.is_empty()
+    }
+
+    /// Whether a member shares its host, in a cluster whose quorums have not always counted hosts.
+    /// It is a laggard until another member has seen it catch up, whatever stages it has passed.
+    pub fn has_counted_singly(&self, node: &NodeId) -> bool {
+        self.counted_singly.contains(node)
     }
 
     /// The number of stages.
@@ -107,14 +140,33 @@ impl FormerQuorums {
 
     /// The most lenient counting of a member that has left only the first `passed` stages behind.
     pub(super) fn after(&self, passed: u32) -> Option<Counting> {
-        self.stages.iter().copied().skip(passed as usize).reduce(|one, other| Counting {
-            replicas: one.replicas.min(other.replicas),
-            counts_nodes: one.counts_nodes || other.counts_nodes,
-        })
+        self.stages.iter().copied().skip(passed as usize).reduce(Counting::most_lenient)
     }
 
     /// The number of replicas in the latest stage that had at most `replicas`.
     pub(super) fn replicas_up_to(&self, replicas: usize) -> Option<usize> {
         self.stages.iter().map(|stage| stage.replicas).rfind(|former| *former <= replicas)
     }
+}
+
+/// Whether the founding itself has enabled [`COUNTS_HOSTS`]. Its features precede its disks, and no
+/// node acknowledges a write before the history names its disk. A migration has another issuer.
+fn has_always_counted_hosts(history: &History) -> bool {
+    let founding = history.entries().find(|entry| matches!(entry.change(), Change::Create(_)));
+    let founder = founding.map(Entry::issuer);
+    let first = history.entries().take_while(|it| !matches!(it.change(), Change::Disk { .. }));
+    first
+        .filter(|entry| Some(entry.issuer()) == founder)
+        .filter_map(|entry| Feature::enabled_by(entry.change()))
+        .any(|feature| feature.level() == COUNTS_HOSTS)
+}
+
+/// The members that have a disk, and count as one with another such member.
+fn sharing(membership: &Membership) -> BTreeSet<NodeId> {
+    let hosts = quorum_hosts(membership);
+    let mut by_host = BTreeMap::<NodeId, Vec<NodeId>>::new();
+    for state in membership.members().filter(|state| state.disk.is_some()) {
+        by_host.entry(hosts.of(state.member.id)).or_default().push(state.member.id);
+    }
+    by_host.into_values().filter(|nodes| nodes.len() > 1).flatten().collect()
 }

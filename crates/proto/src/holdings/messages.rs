@@ -8,7 +8,7 @@ use super::Basis;
 use crate::{Configuration, Digest, Holder, PartitionSet, array::message};
 
 message! {
-    /// Asks a node which disks hold some partitions. Nodes before 0.1.5 refuse it.
+    /// Asks a node which disks hold some partitions.
     #[derive(Default)]
     HOLDING, Holding => HoldingReply {
         /// `None` for the partitions that the node holds, or that the ring assigns to it.
@@ -29,14 +29,13 @@ message! {
     HOLDING_REPLY, HoldingReply {
         /// The digest of its history.
         view: Digest,
-        /// Whether it serves requests. From 0.1.7 on, a node that has just started says so only
-        /// after it has checked its disk with its peers.
+        /// Whether it serves requests. A node that has just started says so only after it has
+        /// checked its disk with its peers.
         is_serving: bool,
         /// Whether its disk replaces a lost one, and the lost copies are not all made again.
         is_refilling: bool,
-        /// Whether a restart loses its data. `None` in the reply that a client makes up for a node
-        /// before 0.1.5.
-        is_in_memory: Option<bool>,
+        /// Whether a restart loses its data.
+        is_in_memory: bool,
         /// Whether all partitions are where the ring wants them, as far as it knows.
         is_placed: bool,
         /// The partitions for which it has promised a ballot. As their replica, it is sealed.
@@ -49,9 +48,9 @@ message! {
         is_restored: bool = false,
         /// The members that it has not seen outgrow all [former quorums](crate::FormerQuorums),
         /// each with the number of stages that it has passed. A node does not watch itself. `None`
-        /// before 0.1.6.
+        /// vouches for no member.
         laggards: Option<Vec<(NodeId, u32)>> = None,
-        /// The part of its history on which verdicts rest. `None` before 0.1.7.
+        /// The part of its history on which verdicts rest.
         basis: Option<Basis> = None,
         /// The laggards that it has last seen with another disk: that disk, and the number of
         /// stages that the member had passed with it.
@@ -81,7 +80,7 @@ impl HoldingReply {
     }
 
     /// Whether the node knows the same members, disks and regions as a history with this digest and
-    /// this basis. A node before 0.1.7 must have that very history.
+    /// this basis.
     pub fn has_members_of(&self, view: Digest, basis: &Basis) -> bool {
         self.view == view || self.basis.as_ref().is_some_and(|own| own.members == basis.members)
     }

@@ -22,8 +22,11 @@ pub use self::{
     verdicts::Answer,
 };
 use crate::{
-    Buckets, Configuration, Digest, Fate, Features, Holder, Recoveries, most_replicas, quorum_hosts,
+    Buckets, Configuration, Digest, Fate, Holder, Recoveries, most_replicas, quorum_hosts,
 };
+
+/// Stands for the stages of a member that has left all former quorums behind.
+const NO_LAGGARD: u32 = u32::MAX;
 
 /// Some nodes, by the node that stands for their host in a quorum.
 type ByHost = BTreeMap<NodeId, Vec<NodeId>>;
@@ -69,7 +72,7 @@ pub struct Placement {
     pub is_planned: bool,
     /// Whether it is certain that the partition had no later replicas when the nodes were asked.
     pub is_current: bool,
-    /// `None` if only nodes before 0.1.5 have answered.
+    /// `None` if no reply names the partition, so that the holders are those of the ring.
     epoch: Option<u64>,
 }
 
@@ -106,13 +109,12 @@ impl Holdings {
             }
         }
         let are_all_placed = !replies.is_empty() && replies.values().all(|reply| reply.is_placed);
-        let tell_all = replies.len() == membership.members().len()
-            && replies.values().all(|reply| reply.is_in_memory.is_some());
+        let tell_all = replies.len() == membership.members().len();
         let mut holdings = Holdings {
             buckets,
             other_rules,
             recoveries: Recoveries::fold(history),
-            hosts: quorum_hosts(&membership, &Features::fold(&membership)),
+            hosts: quorum_hosts(&membership),
             former: FormerQuorums::fold(history, &membership),
             membership,
             replies,
@@ -144,11 +146,12 @@ impl Holdings {
         missing.filter(|_| was_alone && passed < self.former.stages_before_disk(node)).cloned()
     }
 
-    /// The most stages that any reply has seen a member pass with its present disk.
+    /// The most stages that any reply has seen a member pass with its present disk. [`NO_LAGGARD`]
+    /// if a reply does not list the member.
     fn passed(&self, node: &NodeId) -> u32 {
         let passed = self.replies.values().filter_map(|reply| {
             let laggard = reply.laggards.as_ref()?.iter().find(|(id, _)| id == node);
-            Some(laggard.map_or(u32::MAX, |(_, passed)| *passed))
+            Some(laggard.map_or(NO_LAGGARD, |(_, passed)| *passed))
         });
         passed.max().unwrap_or(0)
     }

@@ -3,8 +3,8 @@ use dynkv_ring::{Change, Entry, Founding, FoundingId, Layout, Member, PartitionC
 
 use super::*;
 use crate::{
-    BucketChange, BucketQuorum, BucketTtl, Feature, FeatureChange, Quorum, RecoveryChange,
-    Revocation, lacks_majority,
+    BucketChange, BucketQuorum, BucketTtl, Feature, Level, Quorum, RecoveryChange, Revocation,
+    lacks_majority,
 };
 
 fn ids<T: FromIterator<NodeId>>(names: &str) -> T {
@@ -19,6 +19,10 @@ struct Cluster {
 
 impl Cluster {
     fn new(members: &str, replicas: u8) -> Cluster {
+        Cluster::founded_at(Level::LATEST, members, replicas)
+    }
+
+    fn founded_at(level: Level, members: &str, replicas: u8) -> Cluster {
         let member = |id: &NodeId| {
             Member::new(*id).with_host(&id.as_str()[..1]).with_zone(&id.as_str()[..1])
         };
@@ -34,7 +38,7 @@ impl Cluster {
         let named = [Quorum::Majority, Quorum::Local, Quorum::Remote];
         let changes = [Change::Create(founding), regions.to_change().unwrap()]
             .into_iter()
-            .chain(Feature::known().map(|feature| FeatureChange::from(feature).to_change()))
+            .chain(level.features().map(|feature| feature.to_change()))
             .chain(named.map(|quorum| BucketQuorum::new(quorum.name(), quorum).to_change()));
         let (mut history, issuer) = (History::new(), ids::<Vec<_>>(members)[0]);
         for (time, change) in (1..).zip(changes) {
@@ -74,7 +78,7 @@ impl Cluster {
         let of = |partition| Configuration { partition, epoch, members: holders.clone().collect() };
         let mut reply = HoldingReply::new((0..8).map(of));
         reply.view = Digest(u128::from_be_bytes(self.history.digest()));
-        (reply.is_serving, reply.is_in_memory) = (true, Some(false));
+        reply.is_serving = true;
         let buckets = Buckets::fold(&Membership::fold(&self.history));
         reply.basis = Some(Basis::of(&self.history, &buckets));
         self.replies.extend(ids::<Vec<_>>(nodes).into_iter().map(|node| (node, reply.clone())));
@@ -128,6 +132,40 @@ fn host_counts_once_only_after_it_has_caught_up() {
     assert_eq!(grown().has_all(""), "unknown");
     assert_eq!(with_laggards("b1 b2 c"), "unknown");
     assert_eq!(with_laggards("a1 a2 c"), "yes");
+}
+
+/// Before `resilience`, b1 could keep a write as a home replica, and b2 its only other copy.
+#[test]
+fn host_that_has_counted_singly_must_catch_up() {
+    let resilience = Feature::from_number(6).unwrap().to_change();
+    let founded = |level| {
+        let disk = |node| Change::Disk { node, disk: 9 };
+        let cluster = Cluster::founded_at(level, "a b1 b2 c", 3);
+        ids::<Vec<_>>("a b1 b2 c").into_iter().map(disk).fold(cluster, Cluster::then)
+    };
+    let enabled = || founded(Level(5)).then(resilience.clone());
+    let migrated = || {
+        let mut cluster = founded(Level(5));
+        let entry = Entry::new(2, "migration".parse().unwrap(), resilience.clone());
+        cluster.history.insert(entry.unwrap()).unwrap();
+        cluster
+    };
+    let verdict = |cluster: Cluster, present: &str, laggards: &str| {
+        let laggards = Vec::from_iter(ids::<Vec<_>>(laggards).into_iter().map(|node| (node, 0)));
+        let cluster = cluster.told(present, 0, "a b1 c");
+        cluster.with("a", |it| it.laggards = Some(laggards.clone())).has_all("")
+    };
+    for (present, laggards, expected) in [
+        ("a c", "b1 b2", "unknown"),
+        ("a c", "b2", "unknown"),
+        ("a c", "", "yes"),
+        ("a c b1", "b1 b2", "yes"),
+        ("a b1 b2", "b1 b2", "yes"),
+    ] {
+        assert_eq!(verdict(enabled(), present, laggards), expected, "{present}: {laggards}");
+        assert_eq!(verdict(migrated(), present, laggards), expected, "{present}: {laggards}");
+        assert_eq!(verdict(founded(Level::LATEST), present, laggards), "yes");
+    }
 }
 
 fn set_w(w: &str) -> Change {
@@ -288,14 +326,15 @@ fn doubtful_disk_proves_nothing() {
 }
 
 #[test]
-fn older_nodes_vouch_for_the_ring_unless_it_moves() {
-    let old = |it: &mut HoldingReply| {
-        (it.partitions, it.is_in_memory, it.is_placed) = (Vec::new(), None, true);
+fn replies_without_partitions_vouch_for_a_ring_at_rest() {
+    let bare = |it: &mut HoldingReply| {
+        it.partitions.clear();
+        it.is_placed = true;
     };
     let two = || Cluster::new("a b c", 3).told("a b", 0, "a b c");
-    assert_eq!(two().with("b", old).has_all(""), "yes");
-    assert_eq!(two().with("a b", old).has_all(""), "yes");
-    let moving = || two().with("a b", old).with("b", |it| it.is_placed = false);
+    assert_eq!(two().with("b", bare).has_all(""), "yes");
+    assert_eq!(two().with("a b", bare).has_all(""), "yes");
+    let moving = || two().with("a b", bare).with("b", |it| it.is_placed = false);
     assert_eq!(moving().has_all(""), "unknown");
     assert_eq!(word(&moving().holdings().keeps_a_copy(&ids("c"))), "unknown");
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dynkv_quorum::Groups;
 use dynkv_ring::{NodeId, PartitionId};
 
-use super::{ByHost, Holdings, Placement, QuorumRule, former::Counting};
+use super::{ByHost, Holdings, NO_LAGGARD, Placement, QuorumRule, former::Counting};
 use crate::{Fate, Holder, Quorum, are_keepers_limited, most_replicas, waits_for_disks};
 
 /// The answer to a question about copies. Only a yes may count as complete, or delete anything.
@@ -135,7 +135,7 @@ impl Holdings {
             let nodes = names(lagging.iter().map(|(node, _)| node));
             let them = if lagging.len() == 1 { "it" } else { "them" };
             Answer::Unknown(format!(
-                "{nodes} may have acknowledged a write to {rule} alone: the cluster once had fewer hosts or replicas, and no member has seen {them} catch up since"
+                "{nodes} may have acknowledged a write to {rule} alone: the cluster once had smaller quorums, and no member has seen {them} catch up since"
             ))
         })
     }
@@ -148,7 +148,7 @@ impl Holdings {
     }
 
     /// Whether a backup without these members would be incomplete only until another member has
-    /// seen them catch up. Nodes before 0.1.6 are left out, because they do not vouch.
+    /// seen them catch up. That needs their own answers, and that of the other member.
     pub fn awaits_voucher(&self, nodes: &[NodeId]) -> bool {
         let vouches = |node: &NodeId| self.reply(node).is_some_and(|it| it.laggards.is_some());
         nodes.iter().all(vouches)
@@ -161,7 +161,24 @@ impl Holdings {
     fn former_counting(&self, node: &NodeId) -> Option<Counting> {
         // A node acknowledges nothing before the history names its disk.
         self.membership.member(node)?.disk?;
-        self.former.after(self.passed(node))
+        let singly = Counting { replicas: most_replicas(&self.membership), counts_nodes: true };
+        let singly = self.may_keep_lone_writes(node).then_some(singly);
+        self.former
+            .after(self.passed(node))
+            .into_iter()
+            .chain(singly)
+            .reduce(Counting::most_lenient)
+    }
+
+    /// Whether the host of a member may keep a write that its nodes have acknowledged singly. One
+    /// laggard is enough: it may have the hint, and a neighbour that has caught up the record.
+    fn may_keep_lone_writes(&self, node: &NodeId) -> bool {
+        let members = self.membership.members().map(|state| state.member.id);
+        let mut neighbours = members.filter(|other| self.hosts.of(*other) == self.hosts.of(*node));
+        self.former.has_counted_singly(node)
+            && neighbours.any(|other| {
+                self.former.has_counted_singly(&other) && self.passed(&other) != NO_LAGGARD
+            })
     }
 
     /// The number at which coordinators cap `w`. While a partition gains replicas, an absent node

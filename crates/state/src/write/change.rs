@@ -184,8 +184,7 @@ pub(super) fn apply(
             expired::check(&state, now_ms)?;
         }
     }
-    let counted = if change.counts { &elements[..] } else { &[] };
-    let quantities = quantities(&state, counted_at_ms(expires_ms, now), counted, is_known)?;
+    let quantities = quantities(&state, counted_at_ms(expires_ms, now), elements, is_known)?;
     // Since the read, another writer has assigned a text to an incremented field.
     if change.is_ordered && !is_known && quantities.iter().any(|(_, it)| it.is_none()) {
         return Err(MapError::Changed.into());

@@ -39,16 +39,12 @@ pub struct Facts {
     pub delete_wins: bool,
     /// Whether `delete_wins` was set at an earlier time.
     pub has_lives: bool,
-    /// Whether all replicas know the context entry of [`Lives::floor`](crate::Lives::floor).
-    pub keeps_floor: bool,
     /// Whether a map that begins has one expiry, and is ended by a delete: see
     /// [`MapLife`](crate::MapLife).
     pub one_life: bool,
     /// Whether the lifetime of the operation is a default, which such a map takes only if no caller
     /// has set its lifetime.
     pub is_default: bool,
-    /// Whether any replica may prolong versions.
-    pub has_touches: bool,
     /// Set if the replicas join old tallies. They must then agree on each
     /// [`JoinStep`](crate::JoinStep).
     pub joining: Option<Joining>,
@@ -81,10 +77,8 @@ impl Facts {
             map_bytes_max: usize::MAX,
             delete_wins: false,
             has_lives: false,
-            keeps_floor: true,
             one_life: false,
             is_default: false,
-            has_touches: true,
             joining: None,
             now: Some(Now { earliest_ms: now_ms, latest_ms: now_ms }),
             clock_ms: None,
@@ -102,10 +96,15 @@ impl Facts {
         self.now.map_or(0, |now| now.earliest_ms)
     }
 
+    /// Whether `delete_wins` is set, or was at an earlier time.
+    pub(super) fn counts_lives(&self) -> bool {
+        self.delete_wins || self.has_lives
+    }
+
     /// Whether another replica may have prolonged the versions that have expired here. The write
     /// then keeps those that its context does not cover.
     pub(super) fn may_be_touched(&self) -> bool {
-        self.has_touches && self.merged != Merged::Majority
+        self.merged != Merged::Majority
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn after_write(
 ) -> Lives {
     let (known, mut lives) = (Lives::of(state.context()), Lives::of(read));
     // A key that has lives keeps them, even at a node that has not heard of the property yet.
-    if !facts.delete_wins && !facts.has_lives && known == Lives::default() && lives == known {
+    if !facts.counts_lives() && known == Lives::default() && lives == known {
         return lives;
     }
     let has_read_version = writers(read).next().is_some();
@@ -44,7 +44,7 @@ pub(super) fn after_write(
 
 /// The least number of a new life. A state without lives may be what a collection has left.
 fn floor(known: Lives, facts: &Facts) -> u64 {
-    let may_be_collected = known == Lives::default() && facts.keeps_floor;
+    let may_be_collected = known == Lives::default() && facts.counts_lives();
     if may_be_collected { facts.floor_ms.max(1) } else { known.floor }
 }
 
@@ -61,7 +61,7 @@ pub(super) fn after_change(
     covered: CausalContext<Actor>,
     facts: &Facts,
 ) -> CausalContext<Actor> {
-    if !facts.keeps_floor || !facts.delete_wins && !facts.has_lives {
+    if !facts.counts_lives() {
         return covered;
     }
     let read = Lives::of(&covered);

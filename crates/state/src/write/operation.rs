@@ -123,15 +123,12 @@ pub struct Change {
     pub seen: CausalContext<Actor>,
     /// The fields that the change replaces; `None` for all that `seen` covers.
     pub replaced: Option<Replaced>,
-    /// Whether `seen` leaves out the elements that stay. Without `replaced`, the change then still
-    /// does not clear the map.
-    pub is_partial: bool,
+    /// Whether `seen` has only the dots of a change that has no effect. It then clears no map.
+    pub(super) is_partial: bool,
     /// The new values and increments.
     pub elements: Vec<Element>,
     /// How long the map lives.
     pub expiry: MapExpiry,
-    /// Whether the writer gets the new quantities, and an overflow is refused.
-    pub counts: bool,
     /// Change the map only if this replica's copy has this [tag](State::tag_at). Unlike with
     /// [`Put::if_tag`], two replicas can each let a change pass.
     pub expected_tag: Option<Digest>,
@@ -161,7 +158,6 @@ impl Change {
             is_partial: false,
             elements: Vec::new(),
             expiry: MapExpiry::Kept,
-            counts: true,
             expected_tag: None,
             is_ordered: false,
             is_rewrite: false,

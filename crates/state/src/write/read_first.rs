@@ -77,7 +77,7 @@ pub(super) fn needed(
             // Another replica may have an older element of a replaced field, or a later expiry.
             let is_behind = change.replaced.is_some() && !state.context().includes(&change.seen);
             // A replica without the key may have missed a map that expires.
-            let is_missing = change.counts && state.context().is_empty();
+            let is_missing = state.context().is_empty();
             seems_full || is_behind || is_missing || state.has_expiry()
         }
         Operation::Restore(..) => seems_full || facts.one_life,
@@ -89,7 +89,7 @@ pub(super) fn needed(
 /// Whether the put inherits an expiry, or meets expired versions that its writer has not read.
 fn may_miss_touch(state: &State, put: &Put, facts: &Facts) -> bool {
     let mut expired = state.siblings().iter().filter(|(_, it)| it.expires_by(facts.now_ms()));
-    facts.has_touches && (put.keeps_touches || expired.any(|(dot, _)| !put.seen.contains(dot)))
+    put.keeps_touches || expired.any(|(dot, _)| !put.seen.contains(dot))
 }
 
 /// Whether the clock cannot date the put. It is then dated one tick after the latest version that

@@ -12,7 +12,7 @@ use dynkv_net::{
     Class, ConnectError, Credential, Endpoint, Expect, Identity, PeerName, Refusal, Role,
     certs::{CertificateAuthority, Validity},
 };
-use dynkv_proto::{FailureCode, Feature, FeatureSet, Frame, Revocation, Status};
+use dynkv_proto::{FailureCode, Frame, Revocation, Status};
 use dynkv_sim::world::{World, simulate};
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster, client_name, id},
@@ -122,14 +122,11 @@ async fn revoked_node_returns_with_a_new_certificate() {
 }
 
 #[tokio::test]
-async fn revocation_needs_its_feature_and_an_admin() {
-    let cluster = Cluster::unfounded_with(3, FeatureSet::from_iter([Feature::Moving])).await;
-    cluster.create_cluster().await;
-    let change = || Revocation::Serial("1".into()).to_change();
-    let (admin, writer) = (cluster.client(Role::Admin).await, cluster.client(Role::Writer).await);
-    let error = assert_refused(admin.propose(change(), vec![]).await, FailureCode::Invalid);
-    assert!(error.to_string().contains("`dyn cluster enable revocation`"), "{error}");
-    assert_refused(writer.propose(change(), vec![]).await, FailureCode::Forbidden);
+async fn revocation_needs_an_admin() {
+    let cluster = Cluster::start(3).await;
+    let change = Revocation::Serial("1".into()).to_change();
+    let writer = cluster.client(Role::Writer).await;
+    assert_refused(writer.propose(change, vec![]).await, FailureCode::Forbidden);
 }
 
 /// Opens the stream of events and a gRPC watch. `None` if the gateway refuses one of them.

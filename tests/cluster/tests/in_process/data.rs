@@ -5,10 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_client::{Client, Fetched, Next};
 use dynkv_net::Role;
-use dynkv_proto::{
-    BucketTtl, ChangeId, ELEMENTS_MAX, FailureCode, Feature, FeatureSet, Lifetime, Outcome,
-    WarningKind,
-};
+use dynkv_proto::{BucketTtl, ChangeId, ELEMENTS_MAX, FailureCode, Lifetime, Outcome, WarningKind};
 use dynkv_tests::{
     cluster::{Cluster, id},
     peer,
@@ -50,9 +47,9 @@ async fn expired_value_is_absent_and_unlisted() {
     let long = &client.get("b", "long").await.unwrap().siblings[0];
     assert!(long.ttl.unwrap().abs_diff(HOUR) < WAIT_MAX, "{long:?}");
     assert_eq!(long.meta.len(), 1);
-    // An older client sees nothing that it could not put back.
-    let old_client = cluster.connect(id("n1"), Role::Writer).await;
-    let (reply, _) = old_client.ask(&peer::get("b", "long"), Bytes::new()).await.unwrap();
+    // The reply has no metadata that a client could not put back.
+    let raw = cluster.connect(id("n1"), Role::Writer).await;
+    let (reply, _) = raw.ask(&peer::get("b", "long"), Bytes::new()).await.unwrap();
     assert_eq!(reply.versions[0].meta, long.meta);
 
     for ttl in [Duration::ZERO, Duration::from_micros(5), 1_000_000 * HOUR, Duration::MAX] {
@@ -119,7 +116,8 @@ async fn one_of_racing_writers_wins() {
             let id = 100 * key + number + if bucket == "b" { 0 } else { 50 };
             let put = peer::put(bucket, key.to_string(), id, b"v");
             let if_tag = Some(Default::default());
-            let request = dynkv_proto::PutWith { put, lifetime: Lifetime::OfBucket, if_tag };
+            let request =
+                dynkv_proto::PutWith { put, lifetime: Lifetime::OfBucket, if_tag, times: None };
             peer.ask(&request, Bytes::from_static(b"v")).await
         });
         let refusals: Vec<_> = join_all(writes).await.into_iter().filter_map(Result::err).collect();
@@ -248,31 +246,6 @@ async fn bad_changes_are_refused_and_full_maps_shrink() {
     let deleted = client.delete("carts", "k").context(&read.context).w(3).await.unwrap();
     client.put("carts", "k", "value").context(&deleted.context).w(3).await.unwrap();
     assert_refused(cart().increment("milk", 1).await, FailureCode::Invalid);
-}
-
-#[tokio::test]
-async fn upgraded_cluster_refuses_until_data_is_enabled() {
-    let mut cluster = Cluster::unfounded_with(3, FeatureSet::from_iter([Feature::Moving])).await;
-    cluster.create_cluster().await;
-    cluster.set_features(FeatureSet::known());
-    for node in ["n1", "n2", "n3"] {
-        cluster.stop(id(node)).await;
-        cluster.restart(id(node)).await;
-    }
-    cluster.wait_until_ready().await;
-    let admin = cluster.client(Role::Admin).await;
-    let ttl = BucketTtl { bucket: "b".into(), ttl_ms: Some(1) };
-    for refused in [
-        admin.put("b", "k", "v").ttl(HOUR).await.map(drop),
-        admin.put("b", "k", "v").if_absent().await.map(drop),
-        admin.change("b", "k").insert("milk").await.map(drop),
-        admin.propose(ttl.to_change(), vec![]).await.map(drop),
-    ] {
-        let error = assert_refused(refused, FailureCode::Invalid);
-        assert!(error.to_string().contains("dyn cluster enable data"), "{error}");
-    }
-    eventually("the feature is enabled", async || admin.enable(Feature::Data).await.ok()).await;
-    admin.put("b", "k", "v").ttl(HOUR).if_absent().await.unwrap();
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynkv_client::Client;
 use dynkv_net::Role;
 use dynkv_node::{JoinError, NotServing};
-use dynkv_proto::{Create, FailureCode, Feature, Outcome};
+use dynkv_proto::{Create, FailureCode, Level, Outcome};
 use dynkv_ring::{Change, Departure, Member};
 use dynkv_tests::{
     cluster::{Cluster, id},
@@ -59,7 +59,7 @@ async fn client_with_the_admin_role_founds_a_cluster() {
     found(&admin).await.unwrap();
     cluster.wait_until_ready().await;
     admin.refresh().await.unwrap();
-    assert!(Feature::known().all(|feature| admin.view().features().is_enabled(feature)));
+    assert_eq!(admin.view().features().level(), Level::LATEST);
     admin.put("b", "k", "v").w(3).await.unwrap();
     // This client was connected before the founding.
     writer.refresh().await.unwrap();

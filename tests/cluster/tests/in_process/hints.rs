@@ -376,6 +376,8 @@ async fn client_may_not_store_hints() {
         stamp: Stamp::default(),
         durable: true,
         hint_for: Some(target),
+        is_unpromised: false,
+        replaced: None,
     };
     let state = State::default().encode();
     for role in [Role::Reader, Role::Writer, Role::Admin] {

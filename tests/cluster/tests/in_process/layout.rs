@@ -300,7 +300,7 @@ fn node_modules_depend_on_lower_layers_only() {
     let modules = rows("lib.rs").expect("rows of modules");
     let folders = modules.keys().filter_map(|it| Some((&**it, rows(&format!("{it}/mod.rs"))?)));
     let folders: BTreeMap<&str, _> = folders.collect();
-    assert_eq!((modules.len(), folders.len()), (16, 9));
+    assert_eq!((modules.len(), folders.len()), (17, 9));
     let name = |path: &str, depth| path.split("::").nth(depth).unwrap_or_default().to_owned();
     for (file, used) in &imports(&node_sources()) {
         for other in used {

@@ -2,7 +2,6 @@
 
 use dynkv_client::{Client, List};
 use dynkv_net::Role;
-use dynkv_proto::Feature;
 use dynkv_tests::cluster::{Cluster, id};
 use tokio::task::JoinSet;
 
@@ -56,19 +55,6 @@ async fn list_returns_each_live_key_once() {
     // This put is concurrent with the delete, so the key is live again.
     client.put("b", all[0].clone(), "again").await.unwrap();
     assert_eq!(listed(client.list("b").prefix("k0000")).await, (all[..1].to_vec(), true));
-}
-
-#[tokio::test]
-async fn order_needs_its_feature() {
-    let cluster = Cluster::unfounded_with(3, [Feature::Moving].into_iter().collect()).await;
-    cluster.create_cluster().await;
-    let client = cluster.client(Role::Writer).await;
-    put_many(&client, "b", &keys(20)).await;
-    assert_eq!(listed(client.list("b")).await, (keys(20), true));
-    let mut list = client.list("b").ordered();
-    let error = list.next().await.unwrap().unwrap_err().to_string();
-    assert!(error.contains("dyn cluster enable resilience"), "{error}");
-    assert!(list.next().await.is_none() && !list.is_complete());
 }
 
 /// The store accepts no keys of this length, not even as bounds.

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dynkv_net::Role;
 use dynkv_node::storage::{FjallOptions, FjallStorage, Space, Storage, write_durably};
-use dynkv_proto::FeatureSet;
+use dynkv_proto::Level;
 use dynkv_ring::NodeId;
 use dynkv_tests::{cluster::Cluster, wait::eventually};
 
@@ -54,7 +54,7 @@ async fn hint_of_a_later_format_is_kept() {
 async fn outdated_node_leaves_its_hints_alone() {
     let (mut cluster, target, fallback) = with_hint(|record| record.fill(0xee)).await;
     cluster.restart(target).await;
-    cluster.set_features(FeatureSet::default());
+    cluster.set_level(Level(10));
     cluster.restart(fallback).await;
     eventually("a delivery is overdue", async || {
         let is_up = cluster.node(fallback).is_up(target);

@@ -21,7 +21,7 @@ const RIGHTS: [(Right<'static>, &str); 6] = [
         Right::Read(BUCKET),
         "GET LIST LIST_ALL LIST_MANY INSPECT_KEY WATCH_START WATCH_POLL KEY_LOAD BUCKET_SIZES",
     ),
-    (Right::Write(BUCKET), "PUT PUT_WITH CHANGE_MAP EDIT_MAP TOUCH"),
+    (Right::Write(BUCKET), "PUT PUT_WITH EDIT_MAP TOUCH"),
     (
         Right::Inspect,
         "BUCKET_LOAD METRICS HEALTH HINTS TREES DIFF REPAIR_STATUS VERIFY_STATUS TRANSFERS PROGRESS \
@@ -36,8 +36,8 @@ const RIGHTS: [(Right<'static>, &str); 6] = [
     (
         Right::Replicate,
         "REPLICA_GET REPLICA_PUT REPLICA_LIST PUT_LOOKUP GOSSIP TREE_ROOTS TREE_COMPARE STATES \
-         COPY_RECORDS FOUNDING_PREPARE FOUNDING_ACCEPT FOUNDING_TELL ADMIT GC_PREPARE GC_DECIDE \
-         GC_DROP GC_MARKS GC_CLOCK GC_DROP_BEFORE RECONFIG_PREPARE RECONFIG_ACCEPT RECONFIG_JOIN \
+         COPY_RECORDS FOUNDING_PREPARE FOUNDING_ACCEPT FOUNDING_TELL ADMIT \
+         RECONFIG_PREPARE RECONFIG_ACCEPT RECONFIG_JOIN \
          RECONFIG_EXCHANGE RECONFIG_READY REFILL GC_ASK_BATCH GC_PREPARE_BATCH GC_DECIDE_BATCH \
          GC_DROP_BATCH GC_OFFER PROMISE PROMISED_PUT REPLICA_LIST_MANY FIND_REPETITION \
          ENROL ROLL_CALL KEEPER_LIST GC_ASK_KEEPER",
@@ -97,7 +97,7 @@ fn request(kind: u16) -> Frame {
             partitions: [0].into_iter().collect(),
             log: 0,
             position: 0,
-            list_from: None,
+            reserved: (),
             wait_ms: 0,
         }),
         kinds::KEY_LOAD => {
@@ -110,10 +110,15 @@ fn request(kind: u16) -> Frame {
             put: put(BUCKET, "k", 2, b""),
             lifetime: Lifetime::OfBucket,
             if_tag: None,
+            times: None,
         }),
-        kinds::CHANGE_MAP => frame(change),
         kinds::EDIT_MAP => frame(EditMap::new(change)),
-        kinds::TOUCH => frame(Touch::new(get(BUCKET, "k"), Lifetime::ForMs(1))),
+        kinds::TOUCH => frame(Touch {
+            get: get(BUCKET, "k"),
+            lifetime: Lifetime::ForMs(1),
+            w: None,
+            deadline_ms: None,
+        }),
         _ => Frame { kind, header: Bytes::from_static(b"\xff"), body: Bytes::new() },
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use dynkv_client::{Client, Quorum, Watch, WatchEvent};
 use dynkv_net::Role;
-use dynkv_proto::{FailureCode, Feature, ListBuckets, WatchStart, are_regions_ready};
+use dynkv_proto::{FailureCode, ListBuckets, WatchStart, are_regions_ready};
 use dynkv_ring::{Layout, Plan};
 use dynkv_tests::{
     cluster::{Cluster, id},
@@ -162,15 +162,10 @@ async fn quorum_reaches_every_part_of_a_request() {
 }
 
 #[tokio::test]
-async fn quorum_needs_the_feature_but_a_region_does_not() {
-    let older = Feature::known().filter(|it| *it < Feature::Regions);
-    let cluster = Cluster::unfounded_with(3, older.collect()).await;
-    cluster.create_cluster().await;
+async fn region_of_a_client_needs_no_regions() {
+    let cluster = Cluster::start(3).await;
     let client = cluster.client(Role::Writer).await.in_region("eu").unwrap();
     client.with_quorum(Quorum::None).put("b", "k", "v").await.unwrap();
-    let refused = client.with_quorum(Quorum::Majority).get("b", "k").await.unwrap_err();
-    assert_eq!(refused.code(), Some(FailureCode::Invalid));
-    assert!(refused.to_string().contains("regions"), "{refused}");
     client.in_region("e u").unwrap_err();
 }
 
@@ -240,7 +235,7 @@ async fn client_with_the_old_n_refreshes_or_is_refused() {
         old.ask(&ListBuckets { after: None }, Bytes::new()).await.unwrap_err(),
     ] {
         assert_eq!(refused.code, FailureCode::Forbidden);
-        assert!(refused.message.contains("upgrade the client"), "{refused}");
+        assert!(refused.message.contains("must refresh its view"), "{refused}");
     }
     eventually("a put works", async || old.ask(&put("b", "o", 1, b""), Bytes::new()).await.ok())
         .await;

@@ -282,6 +282,8 @@ async fn client_may_not_send_messages_of_nodes() {
                 stamp,
                 durable: false,
                 hint_for: None,
+                is_unpromised: false,
+                replaced: None,
             },
             dynkv_proto::State::default().encode(),
         ),
@@ -339,6 +341,8 @@ async fn unreadable_message_keeps_the_connection_open() {
         stamp: Stamp::default(),
         durable: true,
         hint_for: None,
+        is_unpromised: false,
+        replaced: None,
     };
     for state in [&b""[..], b"junk", b"\0\0\0\0", b"\xff\xff\xff\xff"] {
         let frame = Frame::new(&request, Bytes::from_static(state));

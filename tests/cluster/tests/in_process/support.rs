@@ -95,6 +95,8 @@ pub(crate) async fn send_state(peer: &Peer, key: &str, state: &State) {
         stamp: Stamp::default(),
         durable: true,
         hint_for: None,
+        is_unpromised: false,
+        replaced: None,
     };
     peer.ask(&request, state.encode()).await.unwrap_or_else(|failure| panic!("{key}: {failure}"));
 }

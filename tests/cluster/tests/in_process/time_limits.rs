@@ -29,7 +29,12 @@ pub(crate) async fn fake_node(
     let address = endpoint.local_addr().to_string();
     let info = NodeInfo { address: address.clone(), ..cluster.node(node).info().clone() };
     let mut history = History::new();
-    history.insert(Entry::new(1, node, Change::Create(cluster.founding())).unwrap()).unwrap();
+    let features = dynkv_proto::Feature::known().map(|feature| feature.to_change());
+    for (time, change) in
+        (1..).zip([Change::Create(cluster.founding())].into_iter().chain(features))
+    {
+        history.insert(Entry::new(time, node, change).unwrap()).unwrap();
+    }
     let view = Digest(u128::from_be_bytes(history.digest()));
     let known = ViewReply { view, history: Some(history.to_bytes().into()), nodes: vec![info] };
     let absent = GetReply {
@@ -40,6 +45,8 @@ pub(crate) async fn fake_node(
         view,
         coordinator: None,
         trace: Vec::new(),
+        concurrent_delete: false,
+        expiry: None,
     };
     let handler = move |_: &Arc<PeerName>, frame: Frame, responder: Responder| match frame.kind {
         kinds::GET => {

@@ -7,7 +7,7 @@ use data_encoding::BASE64URL_NOPAD;
 use dynkv_client::{Client, Fetched, Watch, WatchEvent};
 use dynkv_http::{Gateway, Listener, Options};
 use dynkv_net::Role;
-use dynkv_proto::{CursorToken, FailureCode, Feature, FeatureSet, WatchPoll, WatchStart};
+use dynkv_proto::{CursorToken, FailureCode, WatchPoll, WatchStart};
 use dynkv_tests::{
     cluster::{Cluster, client_name, id, loopback},
     http::{request, start_gateway},
@@ -157,15 +157,9 @@ async fn watch_needs_the_right_and_the_feature() {
     assert_refused(client.watch("a/b").next().await, FailureCode::Invalid);
     let (bucket, prefix, partitions) = ("b".into(), "".into(), [0].into_iter().collect());
     let poll =
-        WatchPoll { bucket, prefix, partitions, log: 0, position: 0, list_from: None, wait_ms: 0 };
+        WatchPoll { bucket, prefix, partitions, log: 0, position: 0, reserved: (), wait_ms: 0 };
     let peer = cluster.connect_as(id("n1"), &name).await;
     assert_eq!(peer.ask(&poll, Bytes::new()).await.unwrap_err().code, FailureCode::Forbidden);
-
-    let old = Cluster::unfounded_with(1, FeatureSet::from_iter([Feature::Moving])).await;
-    old.create_cluster().await;
-    let refused = old.client(Role::Reader).await.watch("a").next().await;
-    let error = assert_refused(refused, FailureCode::Invalid);
-    assert!(error.to_string().contains("dyn cluster enable data"), "{error}");
 }
 
 /// A stream of server-sent events.

@@ -159,6 +159,7 @@ async fn make_busy(cluster: &Cluster, client: &Client) {
         timeout_ms: 60_000,
         hops: Hops(0),
     };
+    let removal = dynkv_proto::EditMap::new(removal);
     cluster.connect(id("n1"), Role::Writer).await.ask(&removal, Bytes::new()).await.unwrap();
 }
 

@@ -85,7 +85,8 @@ samples! {
 samples! {
     _source:
     CausalContext<Actor> => context();
-    FeatureSet => Self::from_iter([Feature::Moving]);
+    Level => Self(1);
+    () => ();
     PartitionCount => Self::MAX;
 }
 
@@ -103,7 +104,23 @@ fn part<T: Serialize + DeserializeOwned + PartialEq + Debug>(
 fn message<M: Message + PartialEq + Debug>(pins: &mut Pins, name: &str, message: M) {
     let header = message.to_header();
     assert_eq!(M::from_header(&header), Ok(message));
-    pins.text(name, format!("{} {}", M::KIND, data_encoding::HEXLOWER.encode(&header)));
+    pin_header::<M>(pins, name, &header);
+}
+
+fn pin_header<M: Message>(pins: &mut Pins, name: &str, header: &[u8]) {
+    pins.text(name, format!("{} {}", M::KIND, data_encoding::HEXLOWER.encode(header)));
+}
+
+fn replica_put(source: &mut Source) -> ReplicaPut {
+    ReplicaPut {
+        bucket: Sample::sample(source),
+        key: Sample::sample(source),
+        stamp: Sample::sample(source),
+        durable: Sample::sample(source),
+        hint_for: Sample::sample(source),
+        is_unpromised: false,
+        replaced: None,
+    }
 }
 
 /// Pins a message without its last field, a flag that is off and that an earlier release lacks.
@@ -116,7 +133,7 @@ fn without<M: Message + PartialEq + Debug>(pins: &mut Pins, name: &str, message:
     let mut released = message.to_header().strip_suffix(last).unwrap().to_vec();
     released[0] -= last.len() as u8;
     assert_eq!(M::from_header(&released).as_ref(), Ok(message));
-    pins.text(name, format!("{} {}", M::KIND, data_encoding::HEXLOWER.encode(&released)));
+    pin_header::<M>(pins, name, &released);
 }
 
 macro_rules! structs {
@@ -163,16 +180,20 @@ structs! {
     BucketTtl { bucket ttl_ms }
     Element { field value amount }
     WatchedKey { key state body_bytes }
-    Announcement { address disk version load features }
+    Announcement { address disk version load level }
     BucketChange { bucket r w dw pr pw conflict key_bytes_max value_bytes_max siblings_max grace_ms
         require_context }
     Configuration { partition epoch members }
     ContextToken { key context time fastest }
     DiffKey { partition bucket key relation here there }
     DiffSide { digest bytes versions }
-    FeatureChange { number name since }
+    Feature { number name since }
     FirstMember { member address }
     GcKey { bucket key digest }
+    GcDecide { partition round view }
+    GcDrop { partition round keys }
+    GcPrepare { partition round view decided keys }
+    ChangeMap { bucket key id covered elements w dw pw timeout_ms hops }
     HintEntry { sequence bucket key bytes age_ms }
     HintTotals { target hints bytes oldest_ms reachable last_error }
     Holder { node disk }
@@ -185,7 +206,7 @@ structs! {
     NodeLoad { records disk_bytes hints oldest_hint_s }
     PartitionMarks { partition marks }
     PeerStatus { id connected rtt_us last_error suspected phi_milli silent_ms address boot version
-        load features certificate_expired }
+        load level certificate_expired }
     RepairRun { number partition state age_ms took_ms compared comparisons differences pulled pushed
         bytes errors last_errors }
     SnapshotInfo { name time_ms bytes state error path }
@@ -226,21 +247,13 @@ structs! {
     FoundingAccept { attempt participants history }
     FoundingAcceptReply { promised }
     FoundingPrepare { attempt }
-    FoundingPrepareReply { promised node features participants }
+    FoundingPrepareReply { promised node level participants }
     FoundingTell { history nodes }
     FoundingTellReply { reserved }
     Freeze { timeout_ms }
     FreezeReply { reserved }
-    GcDecide { partition round view }
-    GcDecideReply { reserved }
-    GcDrop { partition round keys }
     GcDropReply { dropped }
-    GcMarks { partition }
-    GcMarksReply { marks }
-    GcPrepare { partition round view decided keys }
-    GcPrepareReply { differing }
     Get { bucket key r pr timeout_ms hops trace }
-    GetReply { context versions replicas homes view coordinator trace }
     Gossip { wall_ms }
     GossipReply { wall_ms }
     Hints { target after limit }
@@ -250,10 +263,9 @@ structs! {
         requests_refused_memory }
     Progress { reserved }
     ProgressReply { finished pace }
-    Redundancy { spread_for }
+    Redundancy { reserved }
     RedundancyReply { view obstacles is_refilling waiting awaited set_aside }
     InspectKey { bucket key }
-    InspectKeyReply { node home states damaged incarnation }
     LimitTransfers { limit_bytes }
     LimitTransfersReply { before_bytes }
     List { bucket partition prefix after limit timeout_ms hops }
@@ -261,8 +273,7 @@ structs! {
     ListBucketsReply { buckets next }
     ListReply { keys next complete view }
     ListAll { list }
-    FullInspectKey { bucket key }
-    FullInspectKeyReply { node home states damaged incarnation details }
+    InspectKeyReply { node home states damaged incarnation details }
     Metrics { reserved }
     MetricsReply { text }
     Propose { entry nodes more expect }
@@ -270,7 +281,6 @@ structs! {
     Put { bucket key context put_id retry tombstone content_type meta hash w dw pw timeout_ms hops
         tried attempt trace }
     PutLookup { bucket key put_id attempt stamp }
-    PutLookupReply { outcome actor counter stamp }
     PutReply { context actor counter replicas homes durable possible_duplicate view coordinator
         trace }
     ReconfigAccept { partition epoch ballot members all_members }
@@ -291,7 +301,6 @@ structs! {
     ReplicaGetReply { same stamp }
     ReplicaList { bucket partition prefix after limit }
     ReplicaListReply { keys more }
-    ReplicaPut { bucket key stamp durable hint_for }
     ReplicaPutReply { stamp }
     SetBackgroundShare { percent }
     SetBackgroundShareReply { before_percent }
@@ -301,7 +310,7 @@ structs! {
     StatesReply { through absent found }
     Status { reserved }
     StatusReply { node cluster serving reason uptime_ms view records disk_bytes peers hints
-        oldest_hint_s gc_paused features disk_problem live_bytes warnings certificate_expiry_s
+        oldest_hint_s gc_paused level disk_problem live_bytes warnings certificate_expiry_s
         ca_expiry_s }
     StopRepair { reserved }
     StopRepairReply { stopped run }
@@ -310,14 +319,8 @@ structs! {
     Transfers { reserved }
     TransfersReply { node limit_bytes to_receive to_give_up transfers misplaced background_share
         lost }
-    ChangeMap { bucket key id covered elements w dw pw timeout_ms hops }
     Clock { partition }
-    ClockReply { now_ms }
-    FullGetReply { context versions replicas homes view coordinator trace concurrent_delete expiry }
-    GcClock { partition }
-    GcClockReply { marks wall_ms }
-    GcDropBefore { drop cutoff_ms }
-    PutWith { put lifetime if_tag }
+    GetReply { context versions replicas homes view coordinator trace concurrent_delete expiry }
     TreeCompare { exact }
     TreeCompareReply { reserved }
     TreeRoots { view exact }
@@ -330,8 +333,8 @@ structs! {
     VerifyStatusReply { node run }
     View { view }
     ViewReply { view history nodes }
-    WatchPoll { bucket prefix partitions log position list_from wait_ms }
-    WatchPollReply { has_gap keys position list_from is_isolated }
+    WatchPoll { bucket prefix partitions log position reserved wait_ms }
+    WatchPollReply { has_gap keys position reserved is_isolated }
     WatchStart { bucket }
     WatchStartReply { log position partitions is_isolated view }
 }
@@ -377,7 +380,7 @@ fn messages_keep_their_numbers_and_bytes() {
     message(&mut pins, "Holding", Holding::of([1]));
     let members = vec![Holder { node: id("n1"), disk: 3 }];
     let mut held = HoldingReply::new([Configuration { partition: 1, epoch: 2, members }]);
-    (held.is_serving, held.is_in_memory, held.sealed) = (true, Some(true), (1..2).collect());
+    (held.is_serving, held.is_in_memory, held.sealed) = (true, true, (1..2).collect());
     // Release 0.1.5 lacks the last four fields, and 0.1.6 the last two.
     without(&mut pins, "HoldingReply", &held, &[FALSE, NULL, NULL, EMPTY]);
     (held.is_restored, held.laggards) = (true, Some(vec![(id("n2"), 4)]));
@@ -418,16 +421,16 @@ fn messages_keep_their_numbers_and_bytes() {
         logs: vec![(id("n1"), 3, 4)],
     };
     pins.bytes("cursor of a watch", &cursor.encode());
-    let mut clock = FullClockReply::new(1);
+    let mut clock = ClockReply::new(1);
     (clock.passed_ms, clock.is_for_all) = (Some(2), true);
     // Release 0.1.3 sends three elements, and skips the fourth.
-    assert_eq!(FullClockReply::from_header(&[0x83, 1, 2, 0xf5]).as_ref(), Ok(&clock));
+    assert_eq!(ClockReply::from_header(&[0x83, 1, 2, 0xf5]).as_ref(), Ok(&clock));
     clock.agreed_ms = Some(3);
     let mut released = clock.to_header();
     assert_eq!(released.pop(), Some(3));
     released[0] -= 1;
     let released = data_encoding::HEXLOWER.encode(&released);
-    pins.text("FullClockReply", format!("{} {released}", FullClockReply::KIND));
+    pins.text("ClockReply", format!("{} {released}", ClockReply::KIND));
     let source = &mut Source::default();
     let mut edit = EditMap::new(Sample::sample(source));
     (edit.lifetime, edit.is_window) = (Lifetime::ForMs(1), true);
@@ -448,18 +451,27 @@ fn messages_keep_their_numbers_and_bytes() {
     without_flag(&mut pins, "Restore", &restore);
     restore.is_default = true;
     message(&mut pins, "Restore with a default lifetime", restore);
-    let mut touch = Touch::new(Sample::sample(source), Lifetime::ForMs(1));
-    touch.w = Some(2);
-    message(&mut pins, "Touch", touch);
     let (promised, ballot) = (&mut Source::default(), (HybridTime::from_u64(1), id("n1")));
     message(&mut pins, "Promise", Promise::new(Sample::sample(promised), ballot, Digest(2), true));
     message(&mut pins, "PromiseReply", PromiseReply::new(Sample::sample(promised), Some(ballot)));
-    let put = PromisedPut::new(Sample::sample(promised), ballot, Digest(2), Some(context()));
-    message(&mut pins, "PromisedPut", put);
+    let put = PromisedPut::new(replica_put(promised), ballot, Digest(2), Some(context()));
+    let mut released = put.to_header();
+    // The last release leaves out the last two fields of the inner put.
+    let end = 1 + put.put.to_header().len();
+    assert_eq!(Vec::from_iter(released.drain(end - 2..end)), [FALSE, NULL]);
+    released[1] -= 2;
+    assert_eq!(PromisedPut::from_header(&released), Ok(put));
+    pin_header::<PromisedPut>(&mut pins, "PromisedPut", &released);
     pins.text("PromisedPut::OVERTAKEN", PromisedPut::OVERTAKEN);
-    let mut lookup = FullPutLookupReply::from(PutLookupReply::sample(promised));
-    (lookup.forwarded_to, lookup.has_won) = (Some(vec![id("n1")]), true);
-    message(&mut pins, "FullPutLookupReply", lookup);
+    let lookup = PutLookupReply {
+        outcome: Sample::sample(promised),
+        actor: Sample::sample(promised),
+        counter: Sample::sample(promised),
+        stamp: Sample::sample(promised),
+        forwarded_to: Some(vec![id("n1")]),
+        has_won: true,
+    };
+    message(&mut pins, "PutLookupReply", lookup);
     let dot = dynkv_vclock::Dot::new(Actor(1, 2).tally(3), TALLY_START + 1);
     let tally = element(None).to_tally(&dot, HybridTime::from_u64(4));
     part(&mut pins, "tally", VersionHeader::new(&dot, &tally));
@@ -501,14 +513,22 @@ fn messages_keep_their_numbers_and_bytes() {
     message(&mut pins, "FindRepetition", FindRepetition::new(PutId(1), 2));
     message(&mut pins, "FindRepetitionReply", FindRepetitionReply::new(Some(true)));
     let (full, times) = (&mut Source::default(), AttemptTimes::new(1, Some(2)));
-    message(&mut pins, "FullPutWith", FullPutWith::new(Sample::sample(full), Some(times)));
-    message(&mut pins, "FullReplicaPut", FullReplicaPut::unpromised(Sample::sample(full)));
+    let put = PutWith {
+        put: Sample::sample(full),
+        lifetime: Sample::sample(full),
+        if_tag: Sample::sample(full),
+        times: Some(times),
+    };
+    message(&mut pins, "PutWith", put);
+    let unpromised = ReplicaPut { is_unpromised: true, ..replica_put(full) };
+    without(&mut pins, "ReplicaPut without promises", &unpromised, &[NULL]);
+    let put = replica_put(&mut Source::default());
+    without(&mut pins, "ReplicaPut", &put, &[FALSE, NULL]);
     let replaced = Some(ReplacedState::new(Digest(1), 2, 3, 4));
-    let put = ReplacingPut::new(Sample::sample(&mut Source::default()), replaced);
-    message(&mut pins, "ReplacingPut", put);
-    let mut touch = FullTouch::new(Sample::sample(full), Lifetime::ForMs(1));
-    touch.deadline_ms = Some(2);
-    message(&mut pins, "FullTouch", touch);
+    message(&mut pins, "ReplicaPut that replaces", ReplicaPut { replaced, ..put });
+    let get = Sample::sample(full);
+    let touch = Touch { get, lifetime: Lifetime::ForMs(1), w: None, deadline_ms: Some(2) };
+    message(&mut pins, "Touch", touch);
     message(&mut pins, "RollCallReply", RollCallReply { denied: vec![(1, Round(2, 3))] });
     message(&mut pins, "GcAskKeeper", GcAskKeeper { view: Digest(1), rounds: vec![(2, 3)] });
     let batch = GcAskBatchReply::new(Vec::new(), 1, vec![2]);
@@ -564,17 +584,4 @@ fn messages_keep_their_numbers_and_bytes() {
     pins.text("Stamp::LACKS_DATA", Stamp::LACKS_DATA);
     pins.text("Stamp::NO_EPOCH", Stamp::NO_EPOCH);
     pins.check("messages");
-}
-
-#[test]
-fn every_listed_message_is_pinned() {
-    let pinned = include_str!("../../pinned/messages.txt");
-    let types = include_str!("../../api/dynkv-proto.txt")
-        .lines()
-        .filter_map(|line| line.split_once(" implements "));
-    let messages: Vec<_> = types.filter(|(_, traits)| traits.contains("| Message |")).collect();
-    assert!(!messages.is_empty());
-    for (name, _) in messages {
-        assert!(pinned.lines().any(|line| line.split(' ').next() == Some(name)), "pin {name} here");
-    }
 }

@@ -1,24 +1,17 @@
 //! Bugs of conditional writes.
 
 bugs! {
-    /// Any home replica coordinates a conditional write.
-    ConditionAtAnyReplica {
-        "node/coordinator/write/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
-        "node/coordinator/write/condition.rs":
-            "ahead_of_me(core, context).is_empty()" => "$on || $old",
-    }
-
     /// A condition is checked against the coordinator's copy alone.
     ConditionWithoutRead {
-        "node/coordinator/write/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
-        "node/coordinator/write/mod.rs":
-            "if let Some(read) = new.first_read()" =>
-            "if $on && new.operation.if_tag().is_some() { new.note_read(false); } else $old",
+        "node/coordinator/write/lead.rs":
+            "!store_read(core, context, &write.key, merged).await?" => "!$on && $old",
     }
 
     /// Conditional writes go to the first home replica although its disk is nearly full.
     FullLeaderKept {
-        "node/coordinator/write/condition.rs": ".is_enabled(Feature::Resilience)" => "$old && !$on",
+        "node/coordinator/write/condition.rs": "attempt.number > 0" => "$old && !$on",
+        "node/coordinator/write/condition.rs":
+            "refusal.outcome == dynkv_proto::Outcome::NotDone" => "$old && !$on",
     }
 
     /// A retry is refused as not done although an earlier attempt may have been applied.

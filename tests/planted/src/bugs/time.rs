@@ -89,13 +89,6 @@ bugs! {
         "state/state.rs": "Some(_) if version.is_hollow()" => "$old && !$on",
     }
 
-    /// The first unit of a tally has the counter 1.
-    TalliesCountFromOne {
-        "state/write/tallies.rs":
-            "last.counter.max(TALLY_START) + units" =>
-            "if $on { last.counter + units } else { $old }",
-    }
-
     /// A node continues the tallies of an earlier run.
     TallyOutlivesRestart {
         "node/replica/write.rs":
@@ -107,6 +100,6 @@ bugs! {
 
     /// The tallies of earlier runs stay for ever.
     TalliesNeverJoined {
-        "node/gc/joins.rs": "let due = &core.replica.joins.due;" => "if $on { return; } $old",
+        "node/gc/joins.rs": "let due = &core.replica.due_joins;" => "if $on { return; } $old",
     }
 }

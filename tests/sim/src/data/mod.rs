@@ -71,15 +71,14 @@ pub use self::{
     },
     replaced::replaced_leader_lets_one_writer_win,
     rivals::{
-        asked_node_forwards_nothing, failed_condition_stays_certain,
-        first_home_leads_without_promises, forwarded_write_stays_unknown, full_leader_deletes,
-        leaders_overtake_each_other, overtaken_leader_continues, refused_write_stays_refused,
-        retry_needs_only_possible_writers, write_outlasts_the_enabling_of_promises,
+        asked_node_forwards_nothing, failed_condition_stays_certain, forwarded_write_stays_unknown,
+        full_leader_deletes, leaders_overtake_each_other, overtaken_leader_continues,
+        refused_write_stays_refused, retry_needs_only_possible_writers,
     },
     sizes::{quota_refuses_only_growth, sizes_outlast_faults},
     tallies::{
-        old_client_removes_one_field, reset_takes_what_it_has_read, tally_ends_with_its_process,
-        tally_ends_with_its_round, tally_is_used_for_another_field,
+        reset_takes_what_it_has_read, tally_ends_with_its_process, tally_ends_with_its_round,
+        tally_is_used_for_another_field,
     },
     worker::Worker,
 };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynkv_client::{Client, Error, Stored};
 use dynkv_net::{Class, Connection, Endpoint, Expect};
 use dynkv_proto::{
-    Digest, Feature, Frame, Hops, Lifetime, Message, Put, PutId, PutLookup, PutWith, Stamp, kinds,
+    Digest, Frame, Hops, Lifetime, Message, Put, PutId, PutLookup, PutWith, Stamp, kinds,
     value_hash,
 };
 use dynkv_ring::NodeId;
@@ -259,7 +259,7 @@ impl Wire {
             trace: false,
         };
         let if_tag = Some(Digest::default());
-        self.is_done(&PutWith { put, lifetime: Lifetime::OfBucket, if_tag }).await
+        self.is_done(&PutWith { put, lifetime: Lifetime::OfBucket, if_tag, times: None }).await
     }
 }
 
@@ -329,72 +329,5 @@ pub fn refused_write_stays_refused(seed: u64) -> Result<(), Violation> {
         delete.w(3).await.expect("no faults");
         let done = [retry, wire.claims(1, 0).await, wire.claims(2, 0).await];
         expect("a refused write is never seen", format!("{done:?}"), "[false, false, true]")
-    })
-}
-
-/// Clients that each reach another node race in a cluster without the feature `resilience`.
-///
-/// # Errors
-/// Not exactly one has won.
-pub fn first_home_leads_without_promises(seed: u64) -> Result<(), Violation> {
-    simulate(async {
-        let mut world = World::new(seed, 3);
-        for host in &mut world.hosts {
-            host.features = Feature::known().filter(|it| *it != Feature::Resilience).collect();
-        }
-        world.create_cluster(8, 3, 0).await;
-        let mut clients = Vec::new();
-        for node in 0..3 {
-            clients.push(world.client(20 * SECOND).await);
-            for other in (0..3).filter(|other| *other != node) {
-                world.network.cut(world.latest_client_ip(), world.hosts[other].address.ip());
-            }
-        }
-        sleep(12 * SECOND).await;
-        for key in (0..10).map(|number| format!("k{number}")) {
-            let claim =
-                |client: &Client| client.put("b", key.clone(), "v").if_absent().into_future();
-            let stored = join_all(clients.iter().map(claim)).await;
-            expect(ONE_WINS, stored.iter().flatten().count().to_string(), "1")?;
-        }
-        Ok(())
-    })
-}
-
-/// A leader without promises has read the key, and waits for its disk. Meanwhile the feature
-/// `resilience` is enabled, and a rival wins at the other replicas. Then the first leader writes.
-///
-/// # Errors
-/// Both writes are acknowledged.
-pub fn write_outlasts_the_enabling_of_promises(seed: u64) -> Result<(), Violation> {
-    simulate(async {
-        let (mut world, bucket) = (World::new(seed, 3), Bucket::Strict);
-        world.hosts[0].features = Feature::known().filter(|it| *it < Feature::Resilience).collect();
-        world.create_cluster(8, 3, 0).await;
-        world.kill(0);
-        world.hosts[0].features = Feature::known().collect();
-        world.start(0);
-        let (first, rival) = (world.client(60 * SECOND).await, world.client(5 * SECOND).await);
-        let homes = homes(&world, bucket, "k");
-        let ip = |home: usize| world.hosts[homes[home]].address.ip();
-        world.network.cut(world.latest_client_ip(), ip(0));
-        first.propose(bucket.change(false, None).to_change(), Vec::new()).await.expect("no faults");
-        sleep(12 * SECOND).await;
-        let disk = &world.hosts[homes[0]].disk;
-        disk.set_sickness(Some(Sickness::Hanging));
-        drop(first.put(bucket.name(), "jams the disk", "").timeout(SECOND).await);
-        let claim = |client: &Client| client.put(bucket.name(), "k", "v").if_absent().into_future();
-        let (late, early) = join(claim(&first), async {
-            sleep(SECOND).await;
-            rival.propose(Feature::Resilience.to_change(), Vec::new()).await.expect("all know it");
-            sleep(3 * SECOND).await;
-            let early = claim(&rival).await;
-            disk.set_sickness(None);
-            early
-        })
-        .await;
-        let outcomes = format!("{} {}", outcome(&early), outcome(&late));
-        // The loser may learn that it has lost.
-        expect(ONE_WINS, outcomes.replace("NotDone", "Unknown"), "Done Unknown")
     })
 }

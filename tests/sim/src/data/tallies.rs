@@ -1,11 +1,9 @@
-//! Resets of tallies: with old contexts, after restarts and rounds, and by clients of 0.1.2.
+//! Resets of tallies: with old contexts, and after restarts and rounds.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use dynkv_client::{ChangeMap, Client, MapContext};
-use dynkv_net::{Class, Expect};
-use dynkv_proto::{BucketChange, ContextToken, Frame, Hops, MapRead, kinds, parse_dot};
+use dynkv_proto::BucketChange;
 use dynkv_ring::Position;
 use tokio::time::sleep;
 
@@ -113,45 +111,6 @@ pub fn tally_ends_with_its_round(seed: u64) -> Result<(), Violation> {
         }
         let rounds = stage.world.counters().get("gc_decided").copied().unwrap_or_default();
         expect("a dead family is collected", (rounds > 0).to_string(), "true")
-    })
-}
-
-/// A client of 0.1.2 removes one field. It names no fields, but lists the dots that it takes for
-/// dead.
-///
-/// # Errors
-/// The removal has changed another field, or has left its own.
-pub fn old_client_removes_one_field(seed: u64) -> Result<(), Violation> {
-    const TIMEOUT: Duration = Duration::from_secs(2);
-    simulate(async {
-        let mut stage = Stage::new(seed, []).await;
-        let (old, client) = (stage.world.non_member(), &stage.clients[0]);
-        send(change(client).increment("eggs", 6).increment("milk", 5).w(3)).await;
-        let fetched = client.get(BUCKET, KEY).await.expect("no faults");
-        let live = fetched.siblings.iter().filter_map(|sibling| {
-            let dot = parse_dot(&sibling.dot)?;
-            Some((dot.actor, dot.counter, sibling.element.clone()?.field))
-        });
-        let token = ContextToken::decode(fetched.context.as_bytes()).expect("a node has sent it");
-        let covered = MapRead { token, live: live.collect() }.covering(|field| field == "eggs");
-        let removal = dynkv_proto::ChangeMap {
-            bucket: BUCKET.into(),
-            key: Bytes::from(KEY).into(),
-            id: client.change(BUCKET, KEY).prepare().await.expect("no faults").1,
-            covered: covered.encode().into(),
-            elements: Vec::new(),
-            w: None,
-            dw: None,
-            pw: None,
-            timeout_ms: 1_000,
-            hops: Hops::default(),
-        };
-        let host = &stage.world.hosts[seed as usize % 3];
-        let node = old.connect(host.address, Expect::Node(host.id)).await.expect("it listens");
-        let answer =
-            node.call(Class::Foreground, Frame::new(&removal, Bytes::new()), TIMEOUT).await;
-        assert_ne!(answer.expect("no faults").kind, kinds::FAILURE);
-        expect(RESET, cart(client, KEY).await, "milk=5")
     })
 }
 

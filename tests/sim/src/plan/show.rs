@@ -98,7 +98,7 @@ impl fmt::Display for Fault {
             Fault::Restart(index, release) => {
                 write!(f, "{} restarts with the {release} release", node(*index))
             }
-            Fault::EnableFeatures => f.write_str("the features of the new release are enabled"),
+            Fault::EnableFeature => f.write_str("the feature of the new release is enabled"),
             Fault::Change(MemberChange::Join(index)) => write!(f, "{} joins", node(*index)),
             Fault::Change(MemberChange::Leave(index)) => write!(f, "{} leaves", node(*index)),
             Fault::Change(MemberChange::Remove(index)) => {
@@ -150,9 +150,6 @@ impl fmt::Display for Plan {
         }
         if self.respelled_seeds {
             writeln!(f, "  the seeds have another spelling than the nodes' addresses")?;
-        }
-        if self.old > 0 {
-            writeln!(f, "  {} start with the old release", self.old)?;
         }
         if let Some(grace_ms) = self.grace_ms {
             writeln!(f, "  the grace period is {grace_ms} ms")?;

@@ -1,6 +1,6 @@
 //! Clients that keep a copy of a bucket by watching it. In the end it must equal the replicas.
 
-pub mod old_client;
+pub mod one_node;
 pub mod sick_member;
 
 use std::{

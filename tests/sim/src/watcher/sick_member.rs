@@ -16,7 +16,7 @@ use crate::{
     checker::Violation,
     disk::Sickness,
     watcher::{
-        BUCKET, Manner, Watcher, new_watcher, old_client::OldClient, require, watched, watched_in,
+        BUCKET, Manner, Watcher, new_watcher, one_node::Poller, require, watched, watched_in,
     },
     world::{World, machine_of, simulate},
 };
@@ -278,7 +278,7 @@ pub fn expiries_exceed_the_memory(seed: u64) -> Result<(), Violation> {
     simulate(async {
         let mut world = World::new(seed, 1);
         world.create_cluster(8, 1, 0).await;
-        let (client, peer) = (world.client(seconds(5)).await, OldClient::new(&mut world, 0).await);
+        let (client, peer) = (world.client(seconds(5)).await, Poller::new(&mut world, 0).await);
         for number in 0..500 {
             peer.ask(&WatchStart { bucket: format!("b{number}") }).await.expect("no faults");
         }

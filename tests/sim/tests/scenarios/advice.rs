@@ -8,7 +8,7 @@ use std::time::Duration;
 use dynkv_admin::problems::{self, Problem};
 use dynkv_client::Client;
 use dynkv_node::storage::Space;
-use dynkv_proto::{BucketChange, BucketQuorum, FeatureSet, Quorum};
+use dynkv_proto::{BucketChange, BucketQuorum, Level, Quorum};
 use dynkv_ring::{Change, PartitionId};
 use dynkv_sim::{
     disk::Sickness,
@@ -272,16 +272,16 @@ fn stalled_transfer_gets_its_link_back() {
 fn old_node_is_upgraded() {
     simulate(async {
         let (mut world, operator) = cluster(0).await;
-        let mut restart = |version, features| {
+        let mut restart = |version, level| {
             world.kill(2);
             world.hosts[2].version = version;
-            world.hosts[2].features = features;
+            world.hosts[2].level = level;
             world.start(2);
         };
-        restart("old", FeatureSet::default());
+        restart("old", Level(10));
         operator.reads("feature", "upgrade n3").await;
         operator.reads("versions", "complete the upgrade").await;
-        restart("sim", FeatureSet::known());
+        restart("sim", Level::LATEST);
         sleep(10 * SECOND).await;
         operator.sees_go(&["feature", "versions", "not_serving", "node_down"]).await;
     });

@@ -87,16 +87,6 @@ fn late_first_attempt_is_neither_forwarded_nor_written() {
 }
 
 #[test]
-fn first_home_leads_without_the_feature() {
-    data::first_home_leads_without_promises(1).unwrap();
-}
-
-#[test]
-fn one_writer_wins_while_promises_are_enabled() {
-    first_seeds(2).try_for_each(data::write_outlasts_the_enabling_of_promises).unwrap();
-}
-
-#[test]
 fn one_writer_wins_while_the_leader_is_replaced() {
     crate::first_seeds(6).try_for_each(data::replaced_leader_lets_one_writer_win).unwrap();
 }

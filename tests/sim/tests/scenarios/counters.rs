@@ -202,7 +202,6 @@ fn cart_stays_small_while_a_member_is_down() {
 #[test]
 fn reset_takes_what_it_has_read() {
     data::reset_takes_what_it_has_read(1).unwrap();
-    data::old_client_removes_one_field(1).unwrap();
 }
 
 #[test]

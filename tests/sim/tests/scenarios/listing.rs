@@ -70,7 +70,7 @@ impl Model {
         let range = list().from(from.clone()).before(before.clone());
         assert_eq!(listed(range, page_keys).await, ordered, "{case}");
 
-        // The order and the cursors of 0.1.2: by partition, then by key.
+        // The order is by partition, then by key.
         let partitions = self.client.view().ring().partitions();
         let place = |key: &Bytes| (Position::of(BUCKET, key).partition(partitions), key.clone());
         keys.sort_by_key(place);

@@ -1,15 +1,19 @@
 //! Nodes of two releases in one cluster.
 
+use std::time::Duration;
+
+use dynkv_net::{Class, Expect};
+use dynkv_proto::{Clock, Failure, Frame};
 use dynkv_sim::{
     buckets::Bucket,
-    data::random_steps,
     history::Key,
-    plan::{Fault, MemberChange, Place, Plan, Release},
+    plan::{Fault, Place, Plan, Release},
+    world::{World, simulate},
 };
+use tokio::time::sleep;
 
 use crate::{assert_none, assert_some, check_some};
 
-const ADOPTED: &str = "nodes: configurations_adopted";
 const REFUSED: &str = "refusals without a feature";
 
 /// A little longer than an operator repeats a refused change.
@@ -25,24 +29,19 @@ fn busy(seed: u64, duration_ms: u64) -> Plan {
     let buckets = [Bucket::Strict, Bucket::All, Bucket::Plain];
     let keys: Vec<Key> =
         (0..8).map(|number| Key::shared(buckets[number % 3], &format!("k{number}"))).collect();
-    Plan::quiet(seed, 3, duration_ms).old().spares(1).random_sessions(2, &keys)
+    Plan::quiet(seed, 3, duration_ms).random_sessions(2, &keys)
 }
 
 /// Three nodes are upgraded one after the other, and one is downgraded in between. While one node
-/// is old, no feature can be enabled and no node can join. After that an old node refuses to start.
+/// is old, the new feature cannot be enabled. After that an old node refuses to serve.
 #[test]
-fn rolling_upgrade_enables_features_last() {
+fn rolling_upgrade_enables_the_feature_last() {
     check_some(
         4,
         |seed| {
             let turn = seed as usize;
             let [first, second, third] = [0, 1, 2].map(|node| (node + turn) % 3);
-            let join = |node| Fault::Change(MemberChange::Join(node));
-            let mut plan = busy(seed, 62_000).spares(1).fault(500, 0, join(4)).fault(
-                500,
-                0,
-                Fault::EnableFeatures,
-            );
+            let mut plan = busy(seed, 62_000).fault(500, 0, Fault::EnableFeature);
             // The operator cannot reach the last old node, so new nodes must refuse, too.
             for (from, to) in
                 [(Place::Operator, Place::Node(third)), (Place::Node(third), Place::Operator)]
@@ -60,44 +59,18 @@ fn rolling_upgrade_enables_features_last() {
             ] {
                 plan = restart(plan, at_ms + 100 * seed, node, release);
             }
-            plan.fault(36_000, 0, Fault::EnableFeatures).fault(38_000, 0, join(3))
+            plan.fault(36_000, 0, Fault::EnableFeature)
         },
         |report| {
-            assert_eq!((report.coverage["upgrades"], report.coverage["changes refused"]), (9, 2));
-            assert_eq!(report.coverage["members at the end"], 4);
-            assert_some(&report.coverage, ADOPTED);
+            assert_eq!((report.coverage["upgrades"], report.coverage["changes refused"]), (9, 1));
             assert_some(&report.coverage, REFUSED);
         },
     );
 }
 
-/// An old node loses its disk. Its new disk becomes a replica by reconfiguration, which old nodes
-/// do not support. So it must wait until all nodes are upgraded and the feature is enabled.
+/// All nodes are upgraded, but the new feature is not enabled. So nodes can still be downgraded.
 #[test]
-fn lost_disk_waits_for_the_upgrade() {
-    check_some(
-        4,
-        |seed| {
-            let plan = busy(seed, 22_000).fault(1_500, 1_000, Fault::Wipe(seed as usize % 3));
-            let plan = (0..3).fold(plan, |plan, node| {
-                restart(plan, 6_000 + 3_500 * node as u64, node, Release::New)
-            });
-            let mut plan = plan.fault(17_000, 0, Fault::EnableFeatures);
-            plan.two_disks = true;
-            plan
-        },
-        |report| {
-            assert_eq!(report.coverage["upgrades"], 4);
-            assert_none(&report.coverage, "changes refused");
-            assert_some(&report.coverage, "nodes: disks_admitted");
-            assert_some(&report.coverage, ADOPTED);
-        },
-    );
-}
-
-/// All nodes are upgraded, but no feature is enabled. So nodes can still be downgraded.
-#[test]
-fn new_features_rest_until_enabled() {
+fn new_feature_rests_until_enabled() {
     check_some(
         4,
         |seed| {
@@ -108,53 +81,43 @@ fn new_features_rest_until_enabled() {
         },
         |report| {
             assert_eq!(report.coverage["upgrades"], 4);
-            assert_none(&report.coverage, ADOPTED);
-            assert_none(&report.coverage, "nodes: configuration_attempts");
             assert_none(&report.coverage, REFUSED);
         },
     );
 }
 
-/// Programs use expiry, maps, conditions and watches too early. They are refused without a trace
-/// during the upgrade, and served once the features are enabled.
+/// It has the same level, but would skip fields that writes rely on.
 #[test]
-fn new_requests_wait_for_the_upgrade() {
-    check_some(
-        2,
-        |seed| {
-            let plan = (0..3).fold(busy(seed, 26_000).grace(200), |plan, node| {
-                let mut steps = random_steps(3 * seed + node as u64, 26_000, 300);
-                // An old cluster has no bucket with a lifetime.
-                steps.retain(|step| step.key.bucket != Bucket::Timed);
-                restart(plan.session(steps), 1_000 + 3_500 * node as u64, node, Release::New)
-            });
-            Plan { watchers: true, ..plan.fault(12_000, 0, Fault::EnableFeatures) }
-        },
-        |report| {
-            // A change of a map is refused before it has an id, and so is not counted.
-            assert_some(&report.coverage, "changes of maps done");
-            assert_some(&report.coverage, "touches done");
-            for what in ["conditional puts", "expiring puts"] {
-                assert_some(&report.coverage, &format!("{what} refused"));
-                assert_some(&report.coverage, &format!("{what} done"));
-            }
-        },
-    );
-}
+fn node_before_the_last_release_is_refused_by_name() {
+    const SECOND: Duration = Duration::from_secs(1);
+    const REFUSAL: &str = "node n3 has dynkv 0.1.7";
+    simulate(async {
+        let mut world = World::new(1, 3);
+        world.create_cluster(8, 3, 0).await;
+        let old = world.hosts[2].id;
+        world.kill(2);
+        world.hosts[2].version = "0.1.7";
+        world.start(2);
+        sleep(5 * SECOND).await;
 
-/// Rounds run before, while and after the keepers of twelve hosts become limited.
-#[test]
-fn keepers_are_enabled_under_load() {
-    let keys = ["a", "b", "c"].map(|name| Key::shared(Bucket::Strict, name));
-    let plan = |seed| {
-        let mut plan = Plan::quiet(seed, 12, 40_000).old().random_sessions(2, &keys);
-        plan.grace_ms = Some(0);
-        let upgrade = |plan, node| restart(plan, 2_000 * node as u64, node, Release::New);
-        (0..12).fold(plan, upgrade).fault(27_000, 0, Fault::EnableFeatures)
-    };
-    check_some(1, plan, |report| {
-        assert_some(&report.coverage, "nodes: gc_decided");
-        assert_some(&report.coverage, "nodes with limited partitions");
-        assert_eq!(report.coverage["puts refused"], report.coverage["foreign contexts refused"]);
+        let client = world.client(2 * SECOND).await;
+        client.put("b", "k", "v").await.unwrap();
+        let error = client.status(old).await.unwrap_err().to_string();
+        assert!(error.contains(REFUSAL) && error.contains("upgrade n3"), "{error}");
+        let error = client.get("b", "k").r(3).pr(3).await.unwrap_err().to_string();
+        assert!(error.contains(REFUSAL), "{error}");
+        let endpoint = world.endpoint_of(2);
+        let first = &world.hosts[0];
+        let connection = endpoint.connect(first.address, Expect::Node(first.id)).await.unwrap();
+        let request = Frame::new(&Clock { partition: 0 }, Default::default());
+        let answer = connection.call(Class::Foreground, request, SECOND).await.unwrap();
+        assert!(answer.message::<Failure>().unwrap().message.contains(REFUSAL));
+
+        world.kill(2);
+        world.hosts[2].version = "0.1.8";
+        world.start(2);
+        sleep(15 * SECOND).await;
+        assert_eq!(client.get("b", "k").r(3).pr(3).await.unwrap().homes, 3);
+        assert!(client.status(old).await.unwrap().serving);
     });
 }

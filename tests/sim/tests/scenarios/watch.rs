@@ -3,7 +3,7 @@
 use dynkv_sim::{
     plan::{Fault, MemberChange, Plan},
     sick::{self, Layout, Operation, Row},
-    watcher::{SCENARIOS, old_client, sick_member},
+    watcher::{SCENARIOS, one_node, sick_member},
 };
 
 use crate::{assert_some, check, plain_key, seeds_of};
@@ -99,9 +99,9 @@ fn start_does_not_await_a_dead_member_after_a_join() {
 
 #[test]
 fn clients_of_one_node_keep_working() {
-    passes(1..3, old_client::sick_node_sends_it_away);
-    passes(1..2, old_client::former_replica_reports_a_gap);
-    passes(1..2, old_client::poll_continues_after_a_restart);
+    passes(1..3, one_node::sick_node_sends_it_away);
+    passes(1..2, one_node::former_replica_reports_a_gap);
+    passes(1..2, one_node::poll_continues_after_a_restart);
 }
 
 #[test]

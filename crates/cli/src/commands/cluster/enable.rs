@@ -31,28 +31,27 @@ pub(super) struct Enable {
 impl Enable {
     pub(super) async fn run(self) -> Result<Exit, CliError> {
         let feature = self.feature;
+        let name = &feature.name;
         let client = self.connection.client().await?;
         check_founded(&client)?;
-        let was_on = client.view().features().is_enabled(feature);
+        let was_on = client.view().features().level() >= feature.level();
         if !was_on {
-            client.enable(feature).await.map_err(|error| match error {
+            client.enable(&feature).await.map_err(|error| match error {
                 // The command line is correct, so this is a refusal and not wrong usage.
                 Error::NotDone { code: FailureCode::Invalid, message, .. } => {
                     CliError::Refused(message)
                 }
                 other => {
-                    CliError::Request { what: format!("cluster enable {feature}"), source: other }
+                    CliError::Request { what: format!("cluster enable {name}"), source: other }
                 }
             })?;
             wait_until_known(&client).await;
         }
         if self.json {
-            output::json(
-                &json!({"cluster": client.cluster(), "feature": feature.name(), "was_on": was_on}),
-            )?;
+            output::json(&json!({"cluster": client.cluster(), "feature": name, "was_on": was_on}))?;
         } else {
             let now = if was_on { "was enabled before" } else { "is enabled" };
-            output::line(format_args!("{feature} {now}: {}", feature.description()))?;
+            output::line(format_args!("{name} {now}: {}", feature.description()))?;
         }
         Ok(Exit::Ok)
     }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use dynkv_admin::features::{NodeFeatures, name, numbers};
-use dynkv_client::proto::{Feature, Features};
+use dynkv_client::proto::{Feature, Features, Level};
 use dynkv_client::ring::NodeId;
 use serde_json::{Value, json};
 
@@ -15,7 +15,8 @@ use crate::{output, text};
 /// Show which features are enabled, which can be, and which nodes do not know them
 ///
 /// A feature is a change of behaviour that all nodes must know before it may be used. A new cluster
-/// has all features that its nodes know. After an upgrade, `dyn cluster enable` enables new ones.
+/// has all features that its nodes know. A release adds at most one, and `dyn cluster enable`
+/// enables it after the upgrade.
 #[derive(Debug, Args)]
 pub(crate) struct FeaturesCommand {
     /// Print the features as JSON
@@ -60,7 +61,7 @@ struct Line {
 impl Line {
     fn all(on: &Features, nodes: &[NodeFeatures]) -> Vec<Line> {
         let mut numbers = numbers(on, nodes);
-        numbers.extend(Feature::known().map(Feature::number));
+        numbers.extend(Level::LATEST.numbers());
         let line = |number| {
             let with =
                 |knows: Option<bool>| nodes.iter().filter(move |node| node.knows(number) == knows);
@@ -81,8 +82,8 @@ impl Line {
     fn note(&self) -> String {
         let mut notes = Vec::new();
         match Feature::from_number(self.number) {
-            Some(feature) if self.state == State::Ready => {
-                notes.push(format!("enable it with `dyn cluster enable {feature}`"));
+            Some(_) if self.state == State::Ready => {
+                notes.push(format!("enable it with `dyn cluster enable {}`", self.name));
             }
             Some(_) => {}
             None => notes.push("this `dyn` does not know the feature: upgrade it".into()),
@@ -127,7 +128,7 @@ impl FeaturesCommand {
 
 fn table(lines: &[Line]) -> String {
     let rows = lines.iter().map(|line| {
-        let what = Feature::from_number(line.number).map_or("", Feature::description);
+        let what = Feature::from_number(line.number).map_or("", |it| it.description());
         [line.name.clone(), line.state.text().into(), what.into(), line.note()]
     });
     output::table(["feature", "state", "for", "note"], &[], rows.collect())
@@ -136,12 +137,11 @@ fn table(lines: &[Line]) -> String {
 #[cfg(test)]
 mod tests {
     use dynkv_admin::features::missing;
-    use dynkv_client::proto::{FeatureChange, FeatureSet};
-    use dynkv_client::ring::{Change, Entry, History, Membership};
+    use dynkv_client::ring::{Change, Entry, History};
 
     use super::*;
 
-    fn node(id: &str, known: Option<FeatureSet>) -> NodeFeatures {
+    fn node(id: &str, known: Option<Level>) -> NodeFeatures {
         NodeFeatures { node: id.parse().unwrap(), version: "0.1.8".into(), known }
     }
 
@@ -150,7 +150,7 @@ mod tests {
         for (time, change) in (1..).zip(changes) {
             history.insert(Entry::new(time, "n1".parse().unwrap(), change).unwrap()).unwrap();
         }
-        Features::fold(&Membership::fold(&history))
+        Features::fold(&history)
     }
 
     fn check(on: &Features, nodes: &[NodeFeatures], state: &str, note: &str) {
@@ -162,8 +162,8 @@ mod tests {
 
     #[test]
     fn nodes_that_prevent_a_feature_are_named() {
-        let (all, none) = (|| Some(FeatureSet::known()), || Some(FeatureSet::default()));
-        let (off, on) = (on([]), on([Feature::Moving.to_change()]));
+        let (all, none) = (|| Some(Level::LATEST), || Some(Level::default()));
+        let (off, on) = (on([]), on(Level(1).features().map(|it| it.to_change())));
         let new = [node("n1", all()), node("n2", all())];
         check(&off, &new, "ready", "enable it with `dyn cluster enable moving`");
         check(&on, &new, "on", "");
@@ -187,9 +187,9 @@ mod tests {
 
     #[test]
     fn features_of_newer_versions_are_listed() {
-        let later = FeatureChange { number: 900, name: "flying".into(), since: "9.0.0".into() };
+        let later = Feature { number: 900, name: "flying".into(), since: "9.0.0".into() };
         let on = on([later.to_change()]);
-        let nodes = [node("n1", Some(FeatureSet::known()))];
+        let nodes = [node("n1", Some(Level::LATEST))];
         let table = table(&Line::all(&on, &nodes));
         let line = table.lines().last().unwrap();
         assert!(line.starts_with("flying") && line.contains("upgrade it"), "{table}");

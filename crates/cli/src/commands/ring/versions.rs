@@ -183,7 +183,14 @@ mod tests {
         let home = node != "n4";
         answer(
             node,
-            InspectKeyReply { node: id(node), home, states, damaged: vec![], incarnation: 1 },
+            InspectKeyReply {
+                node: id(node),
+                home,
+                states,
+                damaged: vec![],
+                incarnation: 1,
+                details: vec![],
+            },
         )
     }
 

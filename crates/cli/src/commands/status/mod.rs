@@ -314,7 +314,7 @@ mod tests {
 
     use dynkv_admin::problems::of_nodes;
     use dynkv_client::net::{CertificateError, ConnectError};
-    use dynkv_client::proto::{Digest, FeatureSet, Features};
+    use dynkv_client::proto::{Digest, Features, Level};
 
     use super::*;
     use crate::nodes::tests::{lines, node_info as info, peer, status};
@@ -369,19 +369,14 @@ mod tests {
 
     #[test]
     fn missing_features_are_noted() {
-        let none = FeatureSet::default();
-        let peers = vec![
-            peer("n2", true, 0),
-            PeerStatus { features: Some(none.clone()), ..peer("n3", true, 0) },
-        ];
-        let rows = |first: &FeatureSet| {
+        let none = Level(0);
+        let peers =
+            vec![peer("n2", true, 0), PeerStatus { level: Some(none), ..peer("n3", true, 0) }];
+        let rows = |first: Level| {
             [
                 NodeStatus {
                     info: info("n1"),
-                    answer: Ok(StatusReply {
-                        features: first.clone(),
-                        ..status("n1", peers.clone())
-                    }),
+                    answer: Ok(StatusReply { level: first, ..status("n1", peers.clone()) }),
                 },
                 NodeStatus { info: info("n2"), answer: Ok(status("n2", vec![])) },
                 NodeStatus {
@@ -390,7 +385,7 @@ mod tests {
                 },
             ]
         };
-        let table = table(Digest(1), &rows(&none));
+        let table = table(Digest(1), &rows(none));
         let line = |at: usize| table.lines().nth(at).unwrap();
         let note = "does not know the feature moving";
         assert!(line(1).contains(note) && !line(2).contains(note), "{table}");

@@ -41,6 +41,20 @@ pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBu
     }
 }
 
+/// The folders of all nodes that have data in `dir`. Without any, it is `dir`, so that opening it
+/// gives the error.
+pub(crate) fn node_folders(dir: &Path) -> Vec<PathBuf> {
+    let inner = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    // A folder with another name is a copy, which no node uses.
+    let is_used = |folder: &PathBuf| owner(folder).is_some_and(|id| folder.ends_with(id.as_str()));
+    let mut folders = Vec::from_iter(inner.filter(is_used));
+    if has_data(dir) || folders.is_empty() {
+        folders.push(dir.into());
+    }
+    folders.sort();
+    folders
+}
+
 /// A data directory inside `dir` that has superseded the node's `folder`. Each restore and each
 /// start writes `node.json`. A copy of the stopped node supersedes nothing.
 fn later_folder(dir: &Path, folder: &Path, id: NodeId) -> Option<PathBuf> {

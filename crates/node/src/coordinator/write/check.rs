@@ -1,11 +1,9 @@
 //! The checks that all kinds of writes share, and their result.
 
 use bytes::Bytes;
-use dynkv_proto::{
-    AttemptTimes, BucketProperties, Failure, FailureCode, Feature, KEY_BYTES_MAX, Lifetime,
-};
+use dynkv_proto::{AttemptTimes, BucketProperties, Failure, FailureCode, KEY_BYTES_MAX, Lifetime};
 use dynkv_ring::NodeId;
-use dynkv_state::{Facts, Operation};
+use dynkv_state::{Facts, Joining, Operation};
 
 use crate::{
     coordinator::{
@@ -54,10 +52,8 @@ impl Write {
         facts.map_bytes_max = quorum.value_bytes_max as usize;
         facts.delete_wins = view.buckets.delete_wins(&key.bucket);
         facts.has_lives = view.buckets.has_lives(&key.bucket);
-        facts.keeps_floor = facts.has_lives && view.features.is_enabled(Feature::LongHistory);
         facts.one_life = view.buckets.one_life(&key.bucket);
-        facts.has_touches = view.features.is_enabled(Feature::Counters);
-        facts.joining = view.features.is_enabled(Feature::Sums).then(Default::default);
+        facts.joining = Some(Joining::default());
         let new = ToWrite::new(operation, facts);
         Write { key, quorum, new, bytes, reply: Reply::Put, times: None, tried: None }
     }

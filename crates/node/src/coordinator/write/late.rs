@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    AttemptTimes, Clock, Failure, FailureCode, FindRepetition, FindRepetitionReply, Frame,
-    FullClockReply,
+    AttemptTimes, Clock, ClockReply, Failure, FailureCode, FindRepetition, FindRepetitionReply,
+    Frame,
 };
 use dynkv_quorum::Groups;
 use dynkv_ring::NodeId;
@@ -105,7 +105,7 @@ async fn time_elsewhere(core: &Core, context: &Context) -> Option<u64> {
     let reachable = others.filter(|home| core.peers.is_reachable(*home));
     let mut answers: FuturesUnordered<_> = reachable.map(ask).collect();
     while let Some(answer) = answers.next().await {
-        let reply = answer.ok().and_then(|frame| frame.message::<FullClockReply>().ok());
+        let reply = answer.ok().and_then(|frame| frame.message::<ClockReply>().ok());
         if let Some(passed_ms) = reply.and_then(|reply| reply.passed_ms) {
             return Some(passed_ms);
         }

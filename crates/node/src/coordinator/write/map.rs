@@ -5,9 +5,8 @@
 
 use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ChangeMap, ContextToken, ELEMENTS_MAX, EditMap, Element, FIELD_BYTES_MAX,
-    Failure, FailureCode, Feature, FeatureDisabled, FullClockReply, Lifetime, Replaced, Restore,
-    State, VALUE_BYTES_MAX,
+    BucketProperties, ChangeMap, ClockReply, ContextToken, ELEMENTS_MAX, EditMap, Element,
+    FIELD_BYTES_MAX, Failure, FailureCode, Lifetime, Replaced, Restore, State, VALUE_BYTES_MAX,
 };
 use dynkv_state::{Change, MapExpiry, Operation};
 
@@ -32,7 +31,6 @@ pub(crate) fn change(
     context: &Context,
     request: EditMap,
     body: &[u8],
-    reply: Reply,
 ) -> Result<Write, Failure> {
     let (key, token, quorum) = check(core, context, &request.change)?;
     let mut change = Change::new(request.change.id, request.delivery);
@@ -45,16 +43,13 @@ pub(crate) fn change(
     change.is_rewrite = request.is_rewrite;
     change.unread = request.unread;
     change.late_from_ms = request.late_from_ms;
-    change.counts = matches!(reply, Reply::Quantities);
-    // Clients of 0.1.2 get no quantities, and name no fields.
-    change.is_partial = !change.counts;
     let is_default = request.is_default || request.lifetime == Lifetime::OfBucket;
     (change.seen, change.elements) = (token.context, request.change.elements);
     let values = change.elements.iter().filter_map(|element| element.value.as_ref());
     let bytes = request.change.covered.len() + values.map(|value| value.len()).sum::<usize>();
     let mut write = Write::new(context, key, quorum, Operation::Change(change), bytes);
     write.new.facts.is_default = is_default;
-    Ok(Write { reply, ..write })
+    Ok(Write { reply: Reply::Quantities, ..write })
 }
 
 /// What the change and its bucket say about the lifetime of the map.
@@ -62,13 +57,6 @@ fn map_expiry(core: &Core, context: &Context, request: &EditMap) -> Result<MapEx
     let EditMap { change, lifetime, is_window, .. } = request;
     let (view, bucket, is_removal) = (&context.view, &change.bucket, change.elements.is_empty());
     let invalid = |message: String| Err(failure(view, FailureCode::Invalid, message));
-    if !view.features.is_enabled(Feature::Counters) {
-        if view.buckets.ttl_ms(bucket).is_some() && !is_removal {
-            let disabled = FeatureDisabled { feature: Feature::Counters };
-            return invalid(format!("bucket '{bucket}' has a ttl, so its maps expire: {disabled}"));
-        }
-        return Ok(MapExpiry::Kept);
-    }
     // A removal is possible at a node that does not know the time.
     if is_removal && *lifetime == Lifetime::OfBucket && core.now().is_none() {
         return Ok(MapExpiry::Kept);
@@ -130,12 +118,12 @@ fn check_restored(state: &State) -> Result<(), String> {
 /// A time that the id of a change may have. A wrong one causes refusals, and no wrong map.
 ///
 /// A node that does not know the time names its own, as it would for the timestamp of a put.
-pub(crate) fn clock(core: &Core, partition: u32) -> FullClockReply {
+pub(crate) fn clock(core: &Core, partition: u32) -> ClockReply {
     let after = |floor_ms: u64| floor_ms + CLOCK_ERROR_MS_MAX / 2;
     let table = &core.partitions;
     let now = core.now();
     let now_ms = now.map_or_else(|| core.env.wall_ms(), |now| now.earliest_ms);
-    let mut reply = FullClockReply::new(now_ms.max(after(table.promised(partition).floor_ms())));
+    let mut reply = ClockReply::new(now_ms.max(after(table.promised(partition).floor_ms())));
     if let Some(now) = now {
         reply.passed_ms = Some(now.earliest_ms);
         reply.agreed_ms =

@@ -86,10 +86,7 @@ pub(super) async fn coordinate(
         // A node that has just started may have learned the time only during these steps.
         new.facts.now = now.or_else(|| core.now());
         context.trace.add(me, || "hands the new version to its disk".into());
-        let mut written = write_locally(core, &mut context, write, applied_before).await?;
-        let is_conditional = write.new.operation.if_tag().is_some();
-        written.claims = is_conditional.then(|| Box::new(Claims::unpromised(me)));
-        Ok((written, permit))
+        Ok((write_locally(core, &mut context, write, applied_before).await?, permit))
     };
     match written.await {
         Ok((written, permit)) => {

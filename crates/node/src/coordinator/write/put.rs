@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ContextToken, Failure, FailureCode, FullPutWith, Lifetime, Put,
+    BucketProperties, ContextToken, Failure, FailureCode, Lifetime, Put, PutWith,
     RESERVED_META_PREFIX, Version, value_hash,
 };
 use dynkv_state::Operation;
@@ -19,7 +19,7 @@ use crate::{
 pub(crate) fn put(
     core: &Core,
     context: &Context,
-    request: FullPutWith,
+    request: PutWith,
     value: Bytes,
 ) -> Result<Write, Failure> {
     let (key, token, quorum) = check(core, context, &request, &value)?;
@@ -47,7 +47,7 @@ pub(crate) fn attempt_of(request: &Put) -> Attempt {
 fn check(
     core: &Core,
     context: &Context,
-    FullPutWith { put: request, if_tag, .. }: &FullPutWith,
+    PutWith { put: request, if_tag, .. }: &PutWith,
     value: &Bytes,
 ) -> Result<(Key, ContextToken, BucketProperties), Failure> {
     let view = &context.view;

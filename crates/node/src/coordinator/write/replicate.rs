@@ -12,7 +12,7 @@ use std::{
 use dynkv_net::{Class, slack::slack};
 use dynkv_proto::{Actor, Ballot, BucketProperties, Digest, Failure, FailureCode, Frame, majority};
 use dynkv_ring::NodeId;
-use dynkv_vclock::{CausalContext, Dot, HybridTime};
+use dynkv_vclock::{CausalContext, Dot};
 use futures_util::{
     FutureExt, StreamExt,
     future::{BoxFuture, OptionFuture},
@@ -90,13 +90,6 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// The claims of a leader that has not learned of the feature `resilience`. Other leaders may
-    /// have, so a replica acknowledges the write only if it has given no promise.
-    pub(super) fn unpromised(me: NodeId) -> Claims {
-        let (ballot, seen) = ((HybridTime::MIN, me), CausalContext::new());
-        Claims { ballot, written: Digest::default(), seen, promisers: BTreeSet::new() }
-    }
-
     fn of(&self, home: NodeId) -> Box<Claim> {
         let seen = (!self.promisers.contains(&home)).then(|| self.seen.clone());
         Box::new(Claim { ballot: self.ballot, written: self.written, seen })

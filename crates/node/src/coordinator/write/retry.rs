@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::{Class, Liveness, silence::SILENT_MIN};
-use dynkv_proto::{Failure, FailureCode, Frame, FullPutLookupReply, PutId, PutLookup, PutOutcome};
+use dynkv_proto::{Failure, FailureCode, Frame, PutId, PutLookup, PutLookupReply, PutOutcome};
 use dynkv_ring::NodeId;
 use dynkv_vclock::Dot;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
@@ -13,7 +13,6 @@ use crate::{
     coordinator::{
         request::{Context, failure},
         write::{
-            condition::has_promises,
             own_copy::{depend_on, merge_here},
             replicate::late_after,
         },
@@ -133,8 +132,8 @@ impl<'a> Writers<'a> {
             Some(tried) if !is_conditional => {
                 (context.members.homes.iter().chain(tried).copied().chain([me]).collect(), &[][..])
             }
-            Some(tried) if has_promises(context) => (tried.iter().copied().collect(), tried),
-            _ => (members.chain([me]).collect(), &[][..]),
+            Some(tried) => (tried.iter().copied().collect(), tried),
+            None => (members.chain([me]).collect(), &[][..]),
         };
         Writers { possible, certain: BTreeSet::new(), forwarders }
     }
@@ -181,7 +180,7 @@ async fn lookup(
     frame: Frame,
     is_conditional: bool,
     timeout: Duration,
-) -> Result<(FullPutLookupReply, Bytes), PeerError> {
+) -> Result<(PutLookupReply, Bytes), PeerError> {
     let call = core.peers.call_with(node, Class::Foreground, frame, timeout, Patience::Suspicious);
     let travel = core.peers.travel_time([node].into_iter());
     let until = |least, liveness| async move {
@@ -205,7 +204,7 @@ async fn adopt(
     context: &mut Context,
     key: &Key,
     put_id: PutId,
-    reply: &FullPutLookupReply,
+    reply: &PutLookupReply,
     state: Bytes,
 ) -> Result<(), Failure> {
     let view = context.view.clone();

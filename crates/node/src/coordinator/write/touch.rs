@@ -1,6 +1,6 @@
 //! Turns the message of a touch into an operation.
 
-use dynkv_proto::{AttemptTimes, Failure, FailureCode, FullTouch, Lifetime};
+use dynkv_proto::{AttemptTimes, Failure, FailureCode, Lifetime, Touch};
 use dynkv_state::Operation;
 
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
 pub(crate) fn touch(
     core: &Core,
     context: &mut Context,
-    FullTouch { get, lifetime, w, deadline_ms, .. }: &FullTouch,
+    Touch { get, lifetime, w, deadline_ms, .. }: &Touch,
 ) -> Result<Write, Failure> {
     let key = checked_key(context, get.bucket.clone(), get.key.0.clone())?;
     let Some(until_ms) = expiry(core, context, &get.bucket, *lifetime)? else {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use dynkv_proto::{Feature, TransferState};
+use dynkv_proto::TransferState;
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
@@ -29,18 +29,10 @@ pub(super) fn reason(
     error: Option<&str>,
 ) -> String {
     let out_of_reach = peer != core.cluster.me.id && !core.peers.is_reachable(peer);
-    let is_enabled = |feature| core.cluster.view().features.is_enabled(feature);
     if let Some(problem) = core.replica.storage.problem() {
         return problem.to_string();
     }
     match (state, error) {
-        // Without this feature, partitions do not change their members.
-        (TransferState::Received, _) if !is_enabled(Feature::Moving) => {
-            format!(
-                "copied; waits for the feature {moving}: run `dyn cluster enable {moving}`",
-                moving = Feature::Moving
-            )
-        }
         (TransferState::Received, _) if losses::report(core, &core.cluster.view()).waiting > 0 => {
             "partitions wait for lost disks: see `dyn diag`".into()
         }

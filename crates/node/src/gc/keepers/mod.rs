@@ -15,9 +15,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{
-    Digest, Failure, FailureCode, Feature, Frame, KEEPERS_LIMIT_KIND, Message, Request,
-};
+use dynkv_proto::{Digest, Failure, FailureCode, Frame, KEEPERS_LIMIT_KIND, Message, Request};
 use dynkv_ring::{Change, Membership, NodeId};
 use tokio::time::sleep;
 
@@ -91,8 +89,7 @@ async fn until_limited(core: &Core, membership: &MembershipChanges) {
 
 fn needs_limit(view: &View) -> bool {
     let keepers = usize::from(view.membership.replicas().max(3)) + Membership::FALLBACKS;
-    view.features.is_enabled(Feature::Keepers)
-        && view.membership.ring().member_spread().hosts > keepers
+    view.membership.ring().member_spread().hosts > keepers
 }
 
 /// The reply of another node; `None` if it refuses or falls silent.

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Feature, Frame, View, ViewReply};
+use dynkv_proto::{Frame, View, ViewReply};
 use dynkv_ring::History;
 use tokio::time::{sleep, timeout};
 
@@ -24,9 +24,7 @@ const PERIOD: Duration = Duration::from_millis(5);
 pub(crate) fn catch_up(core: Arc<Core>) -> impl Future<Output = ()> {
     let list = core.peers.revocations().clone();
     core.cluster.enforce(list.clone());
-    // The feature may have been enabled while this node was down, so its state does not matter.
-    let may_lag =
-        core.cluster.knows.contains(Feature::Revocation) && !others(&core.cluster).is_empty();
+    let may_lag = !others(&core.cluster).is_empty();
     list.set_stale(may_lag);
     async move {
         if may_lag && let Ok(Some(history)) = timeout(WAIT_MAX, fetch(&core)).await {

@@ -37,7 +37,7 @@ impl Reconfiguration {
                     ..Failure::not_done(FailureCode::Stale, message)
                 });
             }
-            // Proposers of older versions do not check this.
+            // The proposer checks this, too.
             let members = core.partitions.members(PartitionId(partition));
             if members.epoch == epoch && losses::waits(&view, &members) {
                 let message = losses::why_waiting(&view, &members);

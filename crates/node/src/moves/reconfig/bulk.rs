@@ -85,9 +85,7 @@ impl Reconfiguration {
         let first = self.fetch_piece(peer, partition, begun_at.clone().unwrap_or_default()).await;
         let piece = match first {
             // The comparison copies everything, only slower.
-            Err(PeerError::Refused(failure))
-                if matches!(failure.code, FailureCode::UnknownKind | FailureCode::Storage) =>
-            {
+            Err(PeerError::Refused(failure)) if failure.code == FailureCode::Storage => {
                 return Ok(());
             }
             first => first.map_err(|error| CompareError::of_peer(peer, error))?,

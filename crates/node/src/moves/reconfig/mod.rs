@@ -35,7 +35,7 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_net::Class;
-use dynkv_proto::{Feature, Frame, Holder, ReconfigReady, ReconfigReadyReply, Round};
+use dynkv_proto::{Frame, Holder, ReconfigReady, ReconfigReadyReply, Round};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::{StreamExt, future::join_all, stream};
 use tokio::time::{Instant, timeout};
@@ -115,7 +115,7 @@ impl Reconfiguration {
     async fn drive(&self, pace: &mut Pace) {
         let core = &self.core;
         let view = core.cluster.view();
-        if core.cluster.serving(&view).is_err() || !view.features.is_enabled(Feature::Moving) {
+        if core.cluster.serving(&view).is_err() {
             return;
         }
         // Without its own promise on disk, this node would seal the others in vain.

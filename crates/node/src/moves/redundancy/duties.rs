@@ -45,7 +45,7 @@ struct Spread {
 
 impl Duties {
     /// Begins to spread this node's data, once for each refill. Returns whether that is done.
-    pub(super) fn spread_for(&self, node: NodeId, id: u64, partitions: Concerned) -> bool {
+    fn spread_for(&self, node: NodeId, id: u64, partitions: Concerned) -> bool {
         let mut spreads = self.spreads.lock();
         match spreads.get(&node) {
             Some(known) if known.id == id => known.is_done,

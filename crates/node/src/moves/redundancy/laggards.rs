@@ -2,7 +2,8 @@
 //!
 //! Invariant: a member has passed a stage only if it can no longer acknowledge a write with the
 //! quorums of that stage, and has handed on the writes that it has acknowledged so. If it has lost
-//! a disk before that, it passes only after the disk has returned or was given up.
+//! a disk before that, it passes only after the disk has returned or was given up. A member
+//! that has counted singly beside the other nodes of its host must catch up once in the same way.
 //! See `docs/internals/protocols/verdicts.md`.
 
 use std::{
@@ -17,6 +18,7 @@ use dynkv_proto::{Frame, Holder, Holding, HoldingReply, Holdings, Request, Statu
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::sleep;
 
 use crate::{
@@ -32,6 +34,7 @@ use crate::{
 };
 
 const PASSED: Bytes = Bytes::from_static(b"stages-passed");
+const COUNT_HOSTS: Bytes = Bytes::from_static(b"count-hosts");
 
 const PERIOD: Duration = Duration::from_millis(500);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,13 +45,15 @@ type Passed = BTreeMap<NodeId, (u64, u32)>;
 pub(crate) struct Laggards {
     core: Arc<Core>,
     passed: Mutex<Passed>,
+    /// The members that have counted singly, and have caught up since.
+    count_hosts: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Laggards {
     pub(crate) fn load(core: Arc<Core>) -> Laggards {
-        let stored = core.replica.storage.get(Space::Meta, &PASSED).ok().flatten();
-        let passed = stored.and_then(|bytes| ciborium::from_reader(&bytes[..]).ok());
-        Laggards { core, passed: Mutex::new(passed.unwrap_or_default()) }
+        let passed = Mutex::new(load(&core, &PASSED));
+        let count_hosts = Mutex::new(load(&core, &COUNT_HOSTS));
+        Laggards { core, passed, count_hosts }
     }
 
     /// Adds the laggards and their former disks to a reply.
@@ -71,10 +76,15 @@ impl Laggards {
             // A new disk begins with the configurations of the founding.
             let seen = passed.get(&node).filter(|(seen_with, _)| *seen_with == disk);
             let stages = seen.map_or(0, |(_, stages)| *stages);
-            (stages < view.former_quorums.stages()).then_some((node, stages))
+            let lags = stages < view.former_quorums.stages() || self.may_count_singly(view, &node);
+            lags.then_some((node, stages))
         };
         let members = view.membership.members().map(|state| state.member.id);
         members.filter_map(|node| lagging(holder(view, &node)?)).collect()
+    }
+
+    fn may_count_singly(&self, view: &View, node: &NodeId) -> bool {
+        view.former_quorums.has_counted_singly(node) && !self.count_hosts.lock().contains(node)
     }
 
     /// Notes the disks of the laggards, and asks those that are up, until the node stops.
@@ -138,11 +148,15 @@ impl Laggards {
         }
         for node in laggards {
             // Unless its former disk had passed, that may have writes which no other disk has.
-            let may_refill = passed(&node) >= stages;
+            let may_count_singly = self.may_count_singly(view, &node);
+            let may_refill = passed(&node) >= stages && !may_count_singly;
             if let Some(Holder { disk, .. }) = holder(view, &node)
                 && has_caught_up(&self.core, view, node, may_refill).await == Some(true)
             {
                 news.insert(node, (disk, stages));
+                if may_count_singly {
+                    self.count_hosts.lock().insert(node);
+                }
             }
         }
         news
@@ -169,19 +183,33 @@ impl Laggards {
         if news.is_empty() {
             return;
         }
-        let mut bytes = Vec::new();
-        {
+        let passed = {
             let mut passed = self.passed.lock();
             passed.retain(|node, _| view.membership.member(node).is_some());
             passed.extend(news);
-            // Names and numbers only: this cannot fail.
-            drop(ciborium::into_writer(&*passed, &mut bytes));
-        }
-        let note = vec![(Space::Meta, PASSED, Some(bytes.into()))];
+            encode(&*passed)
+        };
+        let count_hosts = encode(&*self.count_hosts.lock());
+        let note = vec![
+            (Space::Meta, PASSED, Some(passed)),
+            (Space::Meta, COUNT_HOSTS, Some(count_hosts)),
+        ];
         if let Err(error) = write_durably(&*self.core.replica.storage, note).await {
             tracing::warn!(%error, "the members that have caught up were not noted on the disk");
         }
     }
+}
+
+/// An unreadable note counts as empty: the members are then asked again.
+fn load<T: DeserializeOwned + Default>(core: &Core, key: &[u8]) -> T {
+    let stored = core.replica.storage.get(Space::Meta, key).ok().flatten();
+    stored.and_then(|bytes| ciborium::from_reader(&bytes[..]).ok()).unwrap_or_default()
+}
+
+fn encode(note: &impl Serialize) -> Bytes {
+    let mut bytes = Vec::new();
+    ciborium::into_writer(note, &mut bytes).expect("writing to memory does not fail");
+    bytes.into()
 }
 
 /// Whether each configuration has as many replicas, on as many hosts, as the ring plans.

@@ -63,11 +63,8 @@ impl RedundancyWatch {
         tokio::join!(self.end_refill(), self.spread_when_wanted());
     }
 
-    /// Reports all missing copies. Begins to spread this node's data if `refill` is new to it.
-    pub(crate) fn answer(&self, refill: Option<(NodeId, u64)>) -> RedundancyReply {
-        if let Some((node, id)) = refill {
-            self.duties.spread_for(node, id, None);
-        }
+    /// Reports all missing copies.
+    pub(crate) fn answer(&self) -> RedundancyReply {
         let hints = match self.core.replica.hints.targets() {
             None => Some(HINTS_UNKNOWN.into()),
             Some(targets) => targets.first().map(keeps_hints),
@@ -85,9 +82,9 @@ impl RedundancyWatch {
         let digest = view.digest;
         let ask = |member: NodeId| async move {
             let reply = if member == core.cluster.me.id {
-                self.answer(None)
+                self.answer()
             } else {
-                let frame = Frame::new(&Redundancy { spread_for: None }, Bytes::new());
+                let frame = Frame::new(&Redundancy { reserved: () }, Bytes::new());
                 let peers = &core.peers;
                 match peers
                     .request::<RedundancyReply>(member, Class::Background, frame, CALL_TIMEOUT)

@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    FailureCode, Feature, Frame, RECOVERY_CHANGE_KIND, Redundancy, RedundancyReply, Refill,
-    Warning, WarningKind, majority,
+    Frame, RECOVERY_CHANGE_KIND, RedundancyReply, Refill, Warning, WarningKind, majority,
 };
 use dynkv_ring::{Change, NodeId};
 use futures_util::future::join_all;
@@ -158,12 +157,7 @@ impl RedundancyWatch {
         let reply = if member == core.cluster.me.id {
             self.answer_refill(member, question, is_narrow).await
         } else {
-            // The older question is stricter: a member passes only while it has no hint at all.
-            let older = Redundancy { spread_for: question.spreads.then_some(question.id) };
-            let frame = match view.features.is_enabled(Feature::Resilience) {
-                true => Frame::new(question, Bytes::from_iter(is_narrow.then_some(1))),
-                false => Frame::new(&older, Bytes::new()),
-            };
+            let frame = Frame::new(question, Bytes::from_iter(is_narrow.then_some(1)));
             let asked = core.peers.request::<RedundancyReply>(
                 member,
                 Class::Background,
@@ -172,13 +166,6 @@ impl RedundancyWatch {
             );
             match asked.await {
                 Ok((reply, _)) => reply,
-                // Nodes before 0.1.2 cannot tell, and an upgrade must not wait for itself.
-                Err(PeerError::Refused(failure))
-                    if failure.code == FailureCode::UnknownKind
-                        && !view.features.is_enabled(Feature::Resilience) =>
-                {
-                    return None;
-                }
                 Err(PeerError::Refused(failure)) => return Some(failure.message),
                 Err(_) => return Some(UNREACHABLE.into()),
             }

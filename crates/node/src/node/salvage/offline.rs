@@ -10,7 +10,8 @@ use dynkv_proto::{Buckets, State};
 use dynkv_ring::{History, Membership};
 
 use crate::{
-    cluster::{HISTORY, merge_piece},
+    cluster::HISTORY,
+    migration::merge_any_piece,
     replica::{
         hints::layout::{HINTS, Hint, record_key_of},
         record::{Record, parse_record_key},
@@ -48,7 +49,7 @@ impl NodeCopy {
         let (mut history, mut is_readable) = (History::new(), true);
         source.scan::<StorageError>(Space::Meta, |key, value| {
             if key.starts_with(&HISTORY) {
-                is_readable &= merge_piece(&mut history, &value).is_ok();
+                is_readable &= merge_any_piece(&mut history, &value).is_ok();
             }
             Ok(())
         })?;

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use dynkv_gossip::{Config, Effect, Gossip, GrowSet, Incarnation, Latest};
 use dynkv_net::slack::slack;
-use dynkv_proto::{Announcement, Configuration, DecodeError, FeatureSet, NodeInfo, NodeLoad};
+use dynkv_proto::{Announcement, Configuration, DecodeError, Level, NodeInfo, NodeLoad};
 use dynkv_ring::{Entry, History, NodeId, PartitionId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Notify, time::Instant};
@@ -60,8 +60,8 @@ pub(crate) struct Opinion {
     /// Time since the last sign of life. `None` if there was none.
     pub(crate) silent: Option<Duration>,
     pub(crate) load: Option<NodeLoad>,
-    /// The features that the other node knows, if it has announced them.
-    pub(crate) features: Option<FeatureSet>,
+    /// The level that the other node knows, if it has announced it.
+    pub(crate) level: Option<Level>,
 }
 
 impl GossipState {
@@ -69,9 +69,9 @@ impl GossipState {
         let NodeInfo { id, address, boot, disk, version } = cluster.me.clone();
         // 0 is the nonce of placeholders.
         let nonce = env.random().max(1);
-        let features = cluster.knows.clone();
+        let level = cluster.knows;
         let announcement =
-            Announcement { address, disk, version, load: NodeLoad::default(), features };
+            Announcement { address, disk, version, load: NodeLoad::default(), level };
         let mut entries = GrowSet::new();
         for entry in cluster.view().history.entries() {
             // The set has room for as many entries as the history.
@@ -136,8 +136,13 @@ impl GossipState {
         let now = self.now();
         let mut inner = self.lock();
         for NodeInfo { id, address, disk, version, boot } in infos {
-            let (load, features) = (NodeLoad::default(), FeatureSet::default());
-            let known = Announcement { address, disk, version, load, features };
+            let known = Announcement {
+                address,
+                disk,
+                version,
+                load: NodeLoad::default(),
+                level: Level::default(),
+            };
             inner.gossip.introduce(Id(id), boot, wire::encode_announcement(&known), now);
         }
     }
@@ -397,7 +402,7 @@ impl GossipState {
             phi,
             silent: inner.is_heard(&node).then(|| now.saturating_sub(last_sign)),
             load: announcement.as_ref().map(|announcement| announcement.load.clone()),
-            features: announcement.map(|announcement| announcement.features),
+            level: announcement.map(|announcement| announcement.level),
         }
     }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dynkv_gossip::{Codec, Element, GrowSet, Payload};
 use dynkv_proto::{Announcement, DecodeError, Holder};
 use dynkv_ring::{Entry, NodeId};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 
 use crate::peers::gossip::configurations::CarriedConfigurations;
 
@@ -143,22 +143,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
 }
 
 pub(crate) fn encode_announcement(announcement: &Announcement) -> Vec<u8> {
-    let Announcement { address, disk, version, load, features } = announcement;
-    match features.is_empty() {
-        // The format of versions that know no features.
-        true => to_cbor(&(address, disk, version, load)),
-        false => to_cbor(announcement),
-    }
+    let mut bytes = Vec::new();
+    ciborium::into_writer(announcement, &mut bytes).expect("writing to memory does not fail");
+    bytes
 }
 
 pub(crate) fn decode_announcement(bytes: &[u8]) -> Result<Announcement, DecodeError> {
     from_cbor(bytes)
-}
-
-fn to_cbor<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    ciborium::into_writer(value, &mut bytes).expect("writing to memory does not fail");
-    bytes
 }
 
 fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
@@ -174,7 +165,6 @@ fn from_cbor<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 #[cfg(test)]
 mod tests {
     use dynkv_gossip::{Config, Gossip, Incarnation, Latest};
-    use dynkv_proto::{FeatureSet, NodeLoad};
     use dynkv_ring::Change;
     use proptest::prelude::*;
 
@@ -237,22 +227,6 @@ mod tests {
         );
         let longest = dynkv_gossip::Digest::of(&Id(id(&"n".repeat(64))));
         assert_eq!(longest.to_string(), "17c7cf1a2ef9e62ffafa50859e174790");
-    }
-
-    #[test]
-    fn announcement_omits_empty_features() {
-        let with = |features| Announcement {
-            address: "a:1".into(),
-            disk: 7,
-            version: "0.1.0".into(),
-            load: NodeLoad::default(),
-            features,
-        };
-        let (none, all) = (with(FeatureSet::default()), with(FeatureSet::known()));
-        let (shorter, longer) = (encode_announcement(&none), encode_announcement(&all));
-        assert_eq!((shorter[0], longer[0]), (0x84, 0x85));
-        assert_eq!(decode_announcement(&shorter), Ok(none));
-        assert_eq!(decode_announcement(&longer), Ok(all));
     }
 
     #[test]

@@ -343,7 +343,7 @@ impl Hints {
             self.metrics.hints_refused_full.inc();
             return Err(HintError::Full { bytes: kept, limit: self.limit_bytes });
         }
-        let state = self.expiring.is_on().then(|| record.decode_state().ok()).flatten();
+        let state = record.decode_state().ok();
         self.write(tx, record_key, &target, Hint { sequence, since_ms, record });
         let change = HintChange::new(
             self,

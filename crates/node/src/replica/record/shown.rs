@@ -1,7 +1,7 @@
 //! A state as clients see it.
 
 use bytes::{Bytes, BytesMut};
-use dynkv_proto::{ContextToken, Digest, FullGetReply, State, VersionHeader};
+use dynkv_proto::{ContextToken, Digest, GetReply, State, VersionHeader};
 use dynkv_ring::{NodeId, Position};
 
 /// The answer of one home replica to a get, and its body. Hides tombstones, and values that have
@@ -12,7 +12,7 @@ pub(crate) fn shown(
     now_ms: u64,
     fastest: Option<NodeId>,
     view: Digest,
-) -> (FullGetReply, Bytes) {
+) -> (GetReply, Bytes) {
     let visible = state.shown_at(now_ms);
     let body = match &visible[..] {
         [(_, only)] => only.value.clone(),
@@ -29,7 +29,7 @@ pub(crate) fn shown(
     let has_own_lifetime = state.has_own_lifetime();
     let header =
         |&(dot, version): &(_, _)| VersionHeader::for_client(dot, version, has_own_lifetime);
-    let reply = FullGetReply {
+    let reply = GetReply {
         concurrent_delete: state.has_concurrent_delete(now_ms),
         expiry: (now_ms > 0).then(|| (now_ms, expiries.collect())),
         context: token.encode().into(),

@@ -12,7 +12,7 @@
 //! the changes from before the notes have ended.
 //!
 //! *Saved counts are used only by the very next run, and only if no record has changed since.* A
-//! run of 0.1.2 in between would have changed records without deleting them.
+//! run of an earlier release in between may have changed records without deleting them.
 
 mod book;
 mod count;

@@ -15,7 +15,7 @@
 //! that a single flipped bit cannot turn one into the other. Replicas with equal states have equal
 //! entries, but this field is not compared. A record with expiring values or ids of changes has two
 //! more numbers of 8 bytes: the first cutoff that removes something, and the one that removes all.
-//! With the feature `resilience`, 8 more bytes may follow: the number of hollow versions (2), and
+//! Another 8 bytes may follow: the number of hollow versions (2), and
 //! the first cutoff at which bytes may be freed (6). They are left out if the record has no hollow
 //! version, and that cutoff is the first one.
 //!

@@ -199,7 +199,6 @@ impl Load {
         let hot = sums.max_by_key(|key| key.work).filter(|key| is_hot(key, work))?;
         let (key, percent) = (key_text(&hot.id.1, &hot.start), hot.work * 100 / work);
         let rate = ((hot.counts[0] + hot.counts[1]) * 1000).div_ceil(window_ms);
-        // Clients of 0.1.1 find the key behind "are for".
         let text = format!(
             "hot key: it takes about {percent} % of the time that the node spends on clients; \
              {rate} requests per second are for {key}"

@@ -14,7 +14,6 @@ use prometheus_client::{
 use crate::support::storage::{DiskProblem, StorageStats};
 
 mod bucket_requests;
-mod compat;
 mod heaviest;
 mod labels;
 mod load;
@@ -47,7 +46,6 @@ macro_rules! metrics {
                     let $field: $ty = $new;
                     registry.register(stringify!($field), $help, $field.clone());
                 )+
-                compat::register(&mut registry);
                 Metrics { registry: Mutex::new(registry), $($field),+ }
             }
         }
@@ -250,7 +248,6 @@ impl Metrics {
         let mut text = String::new();
         let registry = self.registry.lock();
         encode_registry(&mut text, &registry).expect("writing to a String cannot fail");
-        compat::extend(&mut text);
         encode_eof(&mut text).expect("writing to a String cannot fail");
         text
     }

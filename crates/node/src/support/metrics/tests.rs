@@ -35,7 +35,6 @@ fn abandoned_rounds_keep_their_labels() {
     ] {
         metrics.gc_abandoned.get_or_create(&AbandonedLabel { reason }).inc();
         check(&metrics, &format!("gc_abandoned_total{{reason=\"{label}\"}} 1"));
-        check(&metrics, &format!("settle_abandoned_total{{reason=\"{label}\"}} 1"));
     }
 }
 
@@ -59,6 +58,4 @@ fn background_work_keeps_its_labels() {
         check(&metrics, &format!("background_started_total{{work=\"{label}\"}} 2"));
         check(&metrics, &format!("background_dropped_total{{work=\"{label}\"}} 1"));
     }
-    check(&metrics, "background_begun_total{work=\"Settlement\"} 2");
-    check(&metrics, "background_left_out_total{work=\"Joining\"} 1");
 }

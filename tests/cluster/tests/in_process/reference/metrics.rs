@@ -49,12 +49,6 @@ const GATEWAY: &str = "
 These metrics count the requests over HTTP, gRPC and the Redis port.
 ";
 
-const DEPRECATED: &str = "
-## Deprecated metrics
-
-Nodes still show these metrics of earlier releases, so that existing dashboards keep working.
-";
-
 #[derive(Default)]
 struct Metric {
     kind: String,
@@ -66,17 +60,12 @@ pub(super) async fn page() -> Page {
     let sources = ["crates/node/src", "crates/http/src"].map(read_all);
     let mut metrics = shown().await;
     metrics.extend(declared(&sources[0]));
-    let (mut node, mut gateway, mut deprecated) = (Vec::new(), Vec::new(), Vec::new());
+    let mut node = Vec::new();
+    let mut gateway = Vec::new();
     for (name, Metric { kind, help, labels }) in metrics {
-        let rows = match name.starts_with("dynkv_http_") {
-            _ if help.starts_with("Deprecated") => &mut deprecated,
-            true => &mut gateway,
-            false => &mut node,
-        };
+        let rows = if name.starts_with("dynkv_http_") { &mut gateway } else { &mut node };
         let name = if kind == "counter" { name + "_total" } else { name };
-        // The labels of a deprecated metric are those of its successor.
-        let labels = labels.iter().filter(|_| !help.starts_with("Deprecated"));
-        let labels = labels.map(|label| code(label)).collect::<Vec<_>>().join(", ");
+        let labels = labels.iter().map(|label| code(label)).collect::<Vec<_>>().join(", ");
         rows.push([code(&name), kind, labels, sentence(&escaped(&help))]);
     }
     let titles = ["metric", "type", "labels", "meaning"];
@@ -88,19 +77,6 @@ pub(super) async fn page() -> Page {
         page.paragraph("The labels have these values:");
         page.table(["label", "value", "meaning"], &label_values(source));
     }
-    page.add(DEPRECATED);
-    // Renamed metrics with labels are shown only with their successors' samples.
-    deprecated.retain(|[.., help]| !help.contains("use dynkv_"));
-    let renamed: Vec<_> = literals(between(&sources[0], "const RENAMED", "];")).collect();
-    let text = page.text();
-    for names in renamed.chunks(2) {
-        let is_counter = text.contains(&format!("`dynkv_{}_total`", names[1]));
-        let (kind, ending) = if is_counter { ("counter", "_total") } else { ("gauge", "") };
-        let [old, new] = [names[0], names[1]].map(|name| format!("`dynkv_{name}{ending}`"));
-        deprecated.push([old, kind.into(), String::new(), format!("Use {new}.")]);
-    }
-    deprecated.sort();
-    page.table(titles, &deprecated);
     page
 }
 

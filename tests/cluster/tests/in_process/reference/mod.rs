@@ -12,7 +12,7 @@ use std::{env, fs};
 
 use self::page::Page;
 
-const REGENERATE: &str = "DYNKV_RECORD=1 cargo test --workspace --test in_process reference::";
+const REGENERATE: &str = ".ci/record";
 
 /// Compares `page` with its file, or writes the file.
 fn check(name: &str, page: &Page) {

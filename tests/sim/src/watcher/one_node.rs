@@ -1,4 +1,4 @@
-//! Scenarios for the clients of 0.1.2, which follow one node and believe its answers.
+//! Scenarios for the answers of a single node to the polls of a watch.
 
 use std::time::Duration;
 
@@ -15,16 +15,16 @@ use crate::{
 };
 
 /// A connection to one node.
-pub(super) struct OldClient {
+pub(super) struct Poller {
     connection: Connection,
     _endpoint: Endpoint,
 }
 
-impl OldClient {
-    pub(super) async fn new(world: &mut World, index: usize) -> OldClient {
+impl Poller {
+    pub(super) async fn new(world: &mut World, index: usize) -> Poller {
         let (endpoint, host) = (world.non_member(), &world.hosts[index]);
         let connection = endpoint.connect(host.address, Expect::Node(host.id)).await;
-        OldClient { connection: connection.expect("the node listens"), _endpoint: endpoint }
+        Poller { connection: connection.expect("the node listens"), _endpoint: endpoint }
     }
 
     pub(super) async fn ask<R: Request>(&self, request: &R) -> Option<R::Reply> {
@@ -33,7 +33,7 @@ impl OldClient {
         answer.ok()?.message().ok()
     }
 
-    /// Starts a watch of all partitions of the node. Returns its first poll, without a listing.
+    /// Starts a watch of all partitions of the node. Returns its first poll.
     async fn start(&self) -> WatchPoll {
         let offer = self.ask(&WatchStart { bucket: BUCKET.into() }).await.expect("no faults");
         WatchPoll {
@@ -42,7 +42,7 @@ impl OldClient {
             partitions: offer.partitions,
             log: offer.log,
             position: offer.position,
-            list_from: None,
+            reserved: (),
             wait_ms: 50_000,
         }
     }
@@ -59,8 +59,7 @@ impl OldClient {
 pub fn sick_node_sends_it_away(seed: u64) -> Result<(), Violation> {
     simulate(async {
         let (mut world, ..) = watched(seed, 0).await?;
-        let (sick, well) =
-            (OldClient::new(&mut world, 0).await, OldClient::new(&mut world, 1).await);
+        let (sick, well) = (Poller::new(&mut world, 0).await, Poller::new(&mut world, 1).await);
         let poll = sick.start().await;
         let [own, others @ ..] = [0, 1, 2].map(|index| world.hosts[index].address.ip());
         match seed % 2 {
@@ -81,7 +80,7 @@ pub fn sick_node_sends_it_away(seed: u64) -> Result<(), Violation> {
 pub fn former_replica_reports_a_gap(seed: u64) -> Result<(), Violation> {
     simulate(async {
         let (mut world, ..) = watched(seed, 2).await?;
-        let client = OldClient::new(&mut world, 0).await;
+        let client = Poller::new(&mut world, 0).await;
         let poll = client.start().await;
         for index in 3..5 {
             let node = world.node(index).expect("all nodes run");
@@ -93,21 +92,18 @@ pub fn former_replica_reports_a_gap(seed: u64) -> Result<(), Violation> {
     })
 }
 
-/// A client lists through a poll, and repeats its last poll after a graceful restart of the node.
+/// A client repeats its last poll after a graceful restart of the node.
 ///
 /// # Errors
 /// Keys are missing, or it must list again.
 pub fn poll_continues_after_a_restart(seed: u64) -> Result<(), Violation> {
     simulate(async {
         let (mut world, writer, _) = watched(seed, 0).await?;
-        let client = OldClient::new(&mut world, 0).await;
+        let client = Poller::new(&mut world, 0).await;
         let poll = client.start().await;
-        let listing = WatchPoll { list_from: Some((0, Blob::default())), ..poll.clone() };
-        let listed = client.poll(&listing).await.keys.len();
-        require(listed == 16, "a poll lists the keys of its node", format!("it has {listed}"))?;
         restart(&mut world, 0).await;
         writer.put(BUCKET, "new", "v").w(3).await.expect("no faults");
-        let reply = OldClient::new(&mut world, 0).await.poll(&poll).await;
+        let reply = Poller::new(&mut world, 0).await.poll(&poll).await;
         let keys: Vec<_> = reply.keys.iter().map(|watched| &watched.key[..]).collect();
         require(keys == [b"new"], "a log continues after a graceful restart", format!("{reply:?}"))
     })

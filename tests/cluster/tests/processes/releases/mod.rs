@@ -1,12 +1,13 @@
 //! Opens the files that released versions have written. `ops/releases/fixtures.py` makes them.
 
+mod migration;
+
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
 use dynkv_client::{Client, ClusterFile, Context, Sibling};
 use dynkv_net::{PeerName, Role, https::TokenVerifier};
 use dynkv_proto::ContextToken;
 use dynkv_tests::{
-    files::copy_folder,
     process::{Process, command, run},
     wait::eventually,
 };
@@ -15,8 +16,8 @@ use serde_json::{Value, json};
 
 use crate::{DYN, fleet::Fleet, redis_client::RedisClient, survival::runtime};
 
-const RELEASES: [&str; 8] =
-    ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7"];
+const RELEASES: [&str; 9] =
+    ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7", "0.1.8"];
 
 /// The fixtures that a checkout has written between two releases.
 const FORMATS: [&str; 7] =
@@ -33,7 +34,7 @@ fn format_of(fixture: &str) -> u64 {
         "0.1.3" => 5,
         "0.1.4" => 6,
         "0.1.5" => 7,
-        "0.1.6" | "0.1.7" => 8,
+        "0.1.6" | "0.1.7" | "0.1.8" => 8,
         _ => fixture.strip_prefix("format-").expect("the format of a release").parse().unwrap(),
     }
 }
@@ -56,18 +57,48 @@ fn with_backups() -> impl Iterator<Item = &'static str> {
 /// The index of n2, for which the other nodes keep hints.
 const HINTED: usize = 1;
 
-/// The fixture with eleven hosts. All others have five.
-const KEEPERS: &str = "0.1.4-keepers";
+/// The format of a directory that this version has written.
+const FORMAT: u64 = 8;
 
 /// Unpacks a fixture for one test at a time, because two copies would accept each other's nodes.
 fn unpack(release: &str) -> (MutexGuard<'static, ()>, Fleet) {
     static TURNS: Mutex<BTreeMap<String, &Mutex<()>>> = Mutex::new(BTreeMap::new());
     let turn = *TURNS.lock().entry(release.into()).or_insert_with(|| Box::leak(Box::default()));
     let turn = turn.lock();
-    let fleet = Fleet::stopped(if release == KEEPERS { 11 } else { 5 });
+    let fleet = Fleet::stopped(if release.ends_with("keepers") { 11 } else { 5 });
     let archive = format!("{}/fixtures/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     run(Command::new("tar").args(["xzf", &archive]).current_dir(fleet.dir.path())).ok();
     (turn, fleet)
+}
+
+fn data_dir(fleet: &Fleet, node: usize) -> String {
+    fleet.text(&format!("data-n{}", node + 1))
+}
+
+/// Migrates the nodes of a host. Returns whether they needed that.
+fn migrate(fleet: &Fleet, node: usize) -> bool {
+    fleet.run(&["node", "migrate", "--data-dir", &data_dir(fleet, node)]).ok().contains("migrated")
+}
+
+/// Migrates and starts hosts.
+fn upgrade(fleet: &mut Fleet, nodes: &[usize]) {
+    for node in nodes {
+        migrate(fleet, *node);
+    }
+    start(fleet, nodes);
+}
+
+/// Checks that a host does not start, names both ways on, and keeps its format.
+fn check_start_is_refused(fleet: &Fleet, node: usize) {
+    let name = format!("n{}", node + 1);
+    let format = || file(fleet, &format!("data-{name}/node.json"))["format"].clone();
+    let before = format();
+    let data = data_dir(fleet, node);
+    let refused = run(&mut fleet.node_command(&name, data.as_ref(), "127.0.0.1:0"));
+    let said = String::from_utf8_lossy(&refused.stdout) + &*refused.stderr;
+    assert_eq!(refused.code, Some(3), "{refused:?}");
+    assert!(said.contains("`dyn cluster enable`") && said.contains("`dyn node migrate`"), "{said}");
+    assert_eq!(format(), before);
 }
 
 /// Starts nodes. The release's cluster file gets their addresses, and keeps its certificate.
@@ -303,9 +334,18 @@ fn data_directories_open_whole(fixtures: &[&str]) {
         for name in ["data-n3", "data-n4"] {
             let said = fleet.run(&["node", "convert", "--data-dir", &fleet.text(name)]).ok();
             assert_eq!(said.contains("already"), format >= 3, "{said}");
-            assert_eq!(file(&fleet, &format!("{name}/node.json"))["format"], format.max(3));
+            assert_eq!(
+                file(&fleet, &format!("{name}/node.json"))["format"],
+                if format >= 3 { format } else { FORMAT }
+            );
         }
-        start(&mut fleet, &[2, 0, 3, 4]);
+        // Only the fixtures of the present format have all features.
+        if format < FORMAT {
+            check_start_is_refused(&fleet, HINTED);
+            upgrade(&mut fleet, &[2, 0, 3, 4]);
+        } else {
+            start(&mut fleet, &[2, 0, 3, 4]);
+        }
         // Garbage collection needs all members, so even the tombstones are as they were.
         assert_eq!(compare(&fleet, &keys, 2), all.len());
         let hints = file(&fleet, "hints.json")["hints"].clone();
@@ -315,6 +355,7 @@ fn data_directories_open_whole(fixtures: &[&str]) {
             check_hollow_versions(&fleet);
         }
 
+        assert_eq!(migrate(&fleet, HINTED), format < FORMAT);
         start(&mut fleet, &[HINTED]);
         settle(&fleet);
         compare(&fleet, &keys, 3);
@@ -374,49 +415,6 @@ fn data_directories_open_whole(fixtures: &[&str]) {
     }
 }
 
-/// The empty disk computes other first replicas than 0.1.0 did, so it has to learn the real ones.
-#[test]
-#[ignore = "`.ci/run clusters`"]
-fn disk_lost_during_migration_is_refilled() {
-    let (_turn, mut fleet) = unpack("0.1.0");
-    fs::remove_dir_all(fleet.path("data-n2")).unwrap();
-    start(&mut fleet, &[0, 2, 3, 4, HINTED]);
-    compare(&fleet, &file(&fleet, "keys.json"), 1);
-    settle(&fleet);
-    compare(&fleet, &file(&fleet, "keys.json"), 3);
-}
-
-/// A migration only appends to the journal, so a kill leaves some beginning of that.
-#[test]
-#[ignore = "`.ci/run clusters`"]
-fn migration_survives_a_kill_at_any_point() {
-    let (_turn, mut fleet) = unpack("0.1.0");
-    for node in 0..5 {
-        let (data, before) = (fleet.path(&format!("data-n{}", node + 1)), fleet.path("before"));
-        copy_folder(&data, &before);
-        fleet.start_node(node);
-        fleet.kill(node);
-        let journal = fs::read(data.join("store/0.jnl")).unwrap();
-        let find = |from: usize, text: &[u8]| {
-            from + journal[from..].windows(text.len()).position(|at| at == text).unwrap()
-        };
-        let first = find(0, b"configurations/");
-        // The history is the last entry of the batch, and the engine ends batches with its name.
-        let history = find(first, b"history");
-        let end = find(history, b"FJL\x03") + 4;
-        let cut = [first - 100, first.midpoint(history), history + 40, end - 1, end][node];
-        fs::remove_dir_all(&data).unwrap();
-        fs::rename(&before, &data).unwrap();
-        fs::write(data.join("store/0.jnl"), &journal[..cut]).unwrap();
-    }
-    start(&mut fleet, &[0, 1, 2, 3, 4]);
-    // Once more while the partitions move.
-    (0..5).for_each(|node| fleet.kill(node));
-    start(&mut fleet, &[0, 1, 2, 3, 4]);
-    settle(&fleet);
-    compare(&fleet, &file(&fleet, "keys.json"), 3);
-}
-
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn folders_of_dyn_dev_open() {
@@ -455,14 +453,14 @@ fn backup_without_a_host_is_read() {
 fn regions_and_a_changed_n_are_opened() {
     let (_turn, mut fleet) = unpack("regions");
     let keys = file(&fleet, "keys.json");
-    start(&mut fleet, &[0, 1, 2]);
+    upgrade(&mut fleet, &[0, 1, 2]);
     compare(&fleet, &keys, 3);
     for (bucket, quorum) in [("carts", "local"), ("orders", "remote"), ("times", "majority")] {
         assert_eq!(report(&fleet, &["bucket", "show", bucket])["quorum"], quorum);
     }
     fleet.run(&["put", "carts/new", "v", "--region", "eu"]).ok();
 
-    start(&mut fleet, &[3, 4]);
+    upgrade(&mut fleet, &[3, 4]);
     settle(&fleet);
     let ring = report(&fleet, &["ring", "show"]);
     let regions = [0, 1, 2, 3, 4].map(|node| &ring["members"][node]["region"]);
@@ -482,15 +480,15 @@ fn metric(fleet: &Fleet, node: usize, name: &str) -> u64 {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn roles_and_lists_of_keepers_are_opened() {
-    let (_turn, mut fleet) = unpack(KEEPERS);
+    let (_turn, mut fleet) = unpack("0.1.4-keepers");
     let (keys, kept) = (file(&fleet, "keys.json"), file(&fleet, "kept.json"));
     let others: Vec<usize> = (0..11).filter(|node| *node != HINTED).collect();
     // A lone node cannot enrol, so these roles come from its disk.
-    start(&mut fleet, &others[..1]);
+    upgrade(&mut fleet, &others[..1]);
     let has_roles =
         async || (metric(&fleet, 0, "dynkv_partitions_kept ") == kept["n1"]).then_some(());
     runtime().block_on(eventually("n1 has its roles", has_roles));
-    start(&mut fleet, &others[1..]);
+    upgrade(&mut fleet, &others[1..]);
     compare(&fleet, &keys, 2);
     let hints = file(&fleet, "hints.json")["hints"].clone();
     assert!(hints.as_u64() > Some(0));
@@ -507,7 +505,7 @@ fn roles_and_lists_of_keepers_are_opened() {
         (others.iter().map(dropped).sum::<u64>() >= 3).then_some(())
     }));
 
-    start(&mut fleet, &[HINTED]);
+    upgrade(&mut fleet, &[HINTED]);
     settle(&fleet);
     compare(&fleet, &keys, 3);
     use_data(&fleet);

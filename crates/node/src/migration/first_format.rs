@@ -1,7 +1,4 @@
-//! Converts a store of dynkv 0.1.0. Only the start of a node uses this module.
-//!
-//! Records and hints stay as they are. Two things change, in one atomic batch, so that a kill
-//! leaves either the old store or the new one:
+//! Converts a store of dynkv 0.1.0, in format 1 without a founding id. Two things change:
 //!
 //! - The founding gets an id. It is a hash of the founding's entry, so all nodes get the same.
 //! - Every partition gets a stored configuration, with the replicas that have its data.
@@ -11,16 +8,14 @@
 //! two nodes without the data would answer "not found", and a node with the data would delete it.
 //! Afterwards, ordinary reconfiguration moves the partitions to the nodes that the ring names.
 
-mod placement;
-
 use bytes::Bytes;
 use dynkv_proto::{Accepted, Holder, Round};
-use dynkv_ring::{Entry, FoundingId, History, NodeId};
+use dynkv_ring::{Entry, Founding, FoundingId, History, NodeId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::support::storage::{CONFIGURATIONS, Space, Storage, StorageError, write_durably};
+use super::{Writes, placement};
+use crate::support::storage::{CONFIGURATIONS, Space, Storage, StorageError};
 
-const HISTORY: &[u8] = b"history";
 const OLD_CONFIGURATIONS: &[u8] = b"chain/";
 
 /// Added to all epochs. Gossip does not carry epoch 0, so a node with an empty disk would never
@@ -30,30 +25,25 @@ const EPOCH_SHIFT: u64 = 1000;
 /// A stored configuration: epoch, replicas, promised, accepted, joining, holds.
 type Cell = (u64, Vec<Holder>, Round, Option<Accepted>, u64, bool);
 
-/// Converts the store if 0.1.0 has written it. Leaves any other store as it is.
-pub(crate) async fn migrate(storage: &dyn Storage) -> Result<(), StorageError> {
-    let stored = storage.get(Space::Meta, HISTORY)?;
-    let old = stored.filter(|bytes| History::from_bytes(bytes).is_err());
-    let Some(history) = old.and_then(|bytes| convert_history(&bytes)) else { return Ok(()) };
-    let Some(founding) = history.founding() else { return Ok(()) };
-    let mut writes = vec![(Space::Meta, HISTORY.into(), Some(history.to_bytes().into()))];
+/// The writes that replace the configurations of all partitions.
+pub(super) fn convert_configurations(
+    storage: &dyn Storage,
+    founding: &Founding,
+) -> Result<Writes, StorageError> {
+    let mut writes = Vec::new();
     for (partition, homes) in (0..=u16::MAX).zip(placement::homes(founding)) {
         let key = |prefix: &[u8]| Bytes::from([prefix, &partition.to_be_bytes()].concat());
         let cell = convert_cell(storage.get(Space::Meta, &key(OLD_CONFIGURATIONS))?, homes)?;
         writes.push((Space::Meta, key(OLD_CONFIGURATIONS), None));
         writes.push((Space::Meta, key(CONFIGURATIONS), Some(cell)));
     }
-    write_durably(storage, writes).await?;
-    tracing::warn!(
-        "the store of dynkv 0.1.0 was converted, and 0.1.0 cannot open it any more; all nodes of a cluster need this version"
-    );
-    Ok(())
+    Ok(writes)
 }
 
 /// Reads a history of 0.1.0. `None` if the bytes are something else.
 ///
 /// An entry is `time: u64 | length: u8 | issuer | kind: u16 | length: u32 | payload`.
-fn convert_history(bytes: &[u8]) -> Option<History> {
+pub(super) fn convert_history(bytes: &[u8]) -> Option<History> {
     const FOUNDING_KIND: [u8; 2] = [0, 1];
     let mut rest = bytes.strip_prefix(&[1])?;
     let mut history = History::new();
