@@ -66,21 +66,21 @@ impl Client {
         let basis = Basis::of(view.history(), view.buckets());
         let until = deadline(&self.inner, Some(timeout));
         let ask = async |node: &NodeId| {
-            let to = Recipient::Node(*node);
-            (*node, ask_node(&self.inner, &to, until, Read, &Holding::of([])).await)
+            ask_node(&self.inner, &Recipient::Node(*node), until, Read, &Holding::of([])).await
         };
         let mut replies = FuturesUnordered::from_iter(members.iter().map(ask));
         let mut lagging = members.clone();
-        while let Some((sender, reply)) = replies.next().await {
+        let mut singly = members.clone();
+        singly.retain(|node| former.has_counted_singly(node));
+        while let Some(reply) = replies.next().await {
             let reply = reply.ok().filter(|reply| reply.has_members_of(view.digest(), &basis));
-            let Some(laggards) = reply.and_then(|reply| reply.laggards) else { continue };
+            let Some(reply) = reply else { continue };
+            singly.retain(|node| !reply.has_seen_catch_up(node));
+            let Some(laggards) = reply.laggards else { continue };
             lagging.retain(|node| laggards.iter().any(|(laggard, _)| laggard == node));
-            // A node that lists only itself is present. But it cannot tell what a former disk has
-            // missed.
-            if laggards.len() == 1 && former.stages_before_disk(&sender) == 0 {
-                lagging.retain(|node| *node != sender);
-            }
-            if lagging.is_empty() {
+            // A node always lists itself. But it cannot tell what a former disk has missed.
+            lagging.retain(|node| laggards.len() > 1 || former.stages_before_disk(node) > 0);
+            if lagging.is_empty() && singly.is_empty() {
                 return Answer::Yes;
             }
         }
@@ -106,9 +106,9 @@ impl Client {
 async fn complete(inner: &Arc<Inner>, mut replies: Replies, timeout: Option<Duration>) -> Holdings {
     let holdings = combine(inner, &replies, timeout).await;
     let partitions = inner.view().ring().partitions().get();
-    let tells = |node: &NodeId| holdings.reply(node).is_some();
+    let is_usable = |node: &NodeId| holdings.reply(node).is_some();
     let lacks_some = holdings.iter().count() < partitions as usize;
-    let Some(node) = replies.keys().copied().find(tells).filter(|_| lacks_some) else {
+    let Some(node) = replies.keys().copied().find(is_usable).filter(|_| lacks_some) else {
         return holdings;
     };
     let (request, until) = (Holding::of(0..partitions), deadline(inner, timeout));

@@ -23,6 +23,9 @@ pub(crate) const TORN: &[u8] = b"torn";
 /// The key of the mark that a restore of the whole cluster leaves, until most hosts have met.
 pub(crate) const AWAITS_HOSTS: Bytes = Bytes::from_static(b"awaits-hosts");
 
+/// The key of the note of the members that have counted singly, and have caught up since.
+pub(crate) const CAUGHT_UP: Bytes = Bytes::from_static(b"caught-up");
+
 /// Whether an earlier run has marked the store as an old copy. Then set it aside, and start the
 /// node with an empty store and a new disk id.
 ///

@@ -18,15 +18,13 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use dynkv_proto::{
-    Answer, Buckets, Digest, Features, FormerQuorums, Holdings, Marks, Round, State,
-};
+use dynkv_proto::{Answer, Buckets, Digest, Holdings, Marks, Round, State};
 use dynkv_ring::{History, Membership, NodeId};
 
 use crate::{
     cluster::{
         HISTORY,
-        disk::{ADMITTED, REFILLING},
+        disk::{ADMITTED, CAUGHT_UP, REFILLING},
         merge_piece,
     },
     partitions::{MARKS, Partitions},
@@ -56,6 +54,8 @@ struct NodeFile {
     cells: BTreeMap<u32, Bytes>,
     /// Whether the disk was admitted, and not being refilled.
     is_filled: bool,
+    /// See [`dynkv_proto::HoldingReply::caught_up`].
+    caught_up: Option<Vec<NodeId>>,
     input: BufReader<File>,
     /// The offset of the next byte of `input`.
     offset: u64,
@@ -94,6 +94,7 @@ impl MergedSnapshots {
         let mut cells = BTreeMap::new();
         let mut is_admitted = false;
         let mut is_refilling = false;
+        let mut caught_up = None;
         let (mut runs, mut previous, mut end) = (Vec::<Run>::new(), Bytes::new(), offset);
         while let Some((space, key, value)) = reader.next()? {
             let start = end;
@@ -112,6 +113,8 @@ impl MergedSnapshots {
                 is_admitted = true;
             } else if space == Space::Meta && key == REFILLING {
                 is_refilling = true;
+            } else if space == Space::Meta && key == CAUGHT_UP {
+                caught_up = ciborium::from_reader(&value[..]).ok();
             } else if let (Space::Meta, Some(at)) = (space, key.strip_prefix(CONFIGURATIONS)) {
                 cells.insert(partition_of(at), value);
             } else if let (Space::Meta, Some(partition)) = (space, key.strip_prefix(MARKS)) {
@@ -129,6 +132,7 @@ impl MergedSnapshots {
             marks,
             cells,
             is_filled: is_admitted && !is_refilling,
+            caught_up,
             input,
             offset,
         });
@@ -140,15 +144,21 @@ impl MergedSnapshots {
         self.history.founding().map(|_| Buckets::fold(&Membership::fold(&self.history)))
     }
 
-    /// Why the files may lack writes because partitions were moving. A manifest may call such a
-    /// backup complete.
-    pub fn gap_of_move(&self) -> Option<String> {
+    /// Why the members without a file may have further writes: partitions were moving, or the
+    /// nodes of a host have counted singly. A manifest may call such a backup complete.
+    pub fn gap_of_absent(&self) -> Option<String> {
         let (holdings, sources) = self.holdings();
         let is_moving = holdings.iter().any(|(_, placement)| !placement.is_planned);
-        match self.judge(&holdings, &sources)? {
-            Answer::No(why) if is_moving => Some(format!("it was taken during a move, and {why}")),
-            _ => None,
+        if let Answer::No(why) = self.judge(&holdings, &sources)?
+            && is_moving
+        {
+            return Some(format!("it was taken during a move, and {why}"));
         }
+        let membership = Membership::fold(&self.history);
+        let members = membership.members().map(|state| state.member.id);
+        let absent = Vec::from_iter(members.filter(|node| !sources.contains(node)));
+        let answer = holdings.rules_out_former_quorums(&self.judged(&holdings)?, &absent);
+        answer.objection()
     }
 
     /// Why the files may lack writes because some disks were new. A manifest may call such a
@@ -163,9 +173,14 @@ impl MergedSnapshots {
 
     /// `None` if no file knows the founding of the cluster.
     fn judge(&self, holdings: &Holdings, sources: &BTreeSet<NodeId>) -> Option<Answer> {
+        Some(holdings.has_all_writes(&self.judged(holdings)?, sources))
+    }
+
+    /// The buckets whose writes count. `None` if no file knows the founding of the cluster.
+    fn judged<'a>(&self, holdings: &'a Holdings) -> Option<Vec<&'a str>> {
         // As in a backup, the default quorum need not count beside named ones.
         let skipped = usize::from(self.buckets()?.quorums().next().is_some());
-        Some(holdings.has_all_writes(&holdings.buckets()[skipped..], sources))
+        Some(holdings.buckets().split_off(skipped))
     }
 
     /// Whether the members without a file could have begun a bucket by themselves.
@@ -176,24 +191,19 @@ impl MergedSnapshots {
 
     /// The holdings according to the files, and their nodes.
     fn holdings(&self) -> (Holdings, BTreeSet<NodeId>) {
-        let membership = Membership::fold(&self.history);
-        // Only the running cluster could tell the laggards, and the manifest has its verdict. But
-        // below the floor, that verdict has not asked whether hosts have counted as one.
-        let is_below_floor = Features::fold(&self.history).check_floor().is_err();
-        let stages = FormerQuorums::fold(&self.history, &membership).stages();
-        let members = membership.members().map(|state| (state.member.id, stages));
-        let laggards = Vec::from_iter(members.filter(|_| is_below_floor));
         let reply = |file: &NodeFile| {
             let node = file.node.parse().ok()?;
             let mut reply = Partitions::report_stored(self.history.founding()?, node, &file.cells)?;
             reply.view = Digest(u128::from_be_bytes(self.history.digest()));
             reply.is_serving = file.is_filled;
-            reply.laggards = Some(laggards.clone());
+            // Only the running cluster could tell these, and the manifest has its verdict.
+            reply.laggards = Some(Vec::new());
+            reply.caught_up.clone_from(&file.caught_up);
             Some((node, reply))
         };
         let replies = BTreeMap::from_iter(self.files.iter().filter_map(reply));
         let sources = replies.keys().copied().collect();
-        (Holdings::new(&self.history, membership, replies), sources)
+        (Holdings::new(&self.history, Membership::fold(&self.history), replies), sources)
     }
 
     /// Visits each chosen bucket and key once, with its merged state. If copies of chosen keys were

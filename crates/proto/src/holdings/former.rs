@@ -123,7 +123,7 @@ impl FormerQuorums {
     }
 
     /// Whether a member shares its host, in a cluster whose quorums have not always counted hosts.
-    /// It is a laggard until another member has seen it catch up, whatever stages it has passed.
+    /// It may keep such writes until another member has seen it catch up, whatever its stages.
     pub fn has_counted_singly(&self, node: &NodeId) -> bool {
         self.counted_singly.contains(node)
     }

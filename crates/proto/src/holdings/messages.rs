@@ -55,6 +55,9 @@ message! {
         /// The laggards that it has last seen with another disk: that disk, and the number of
         /// stages that the member had passed with it.
         former_disks: Vec<(Holder, u32)> = Vec::new(),
+        /// The members that have [counted singly](crate::FormerQuorums::has_counted_singly), and
+        /// that it has seen catch up since. `None` if the node does not watch for that.
+        caught_up: Option<Vec<NodeId>> = None,
     }
 }
 
@@ -77,6 +80,11 @@ impl HoldingReply {
     /// Whether the node serves, or has all its data and only waits for other restored hosts.
     pub fn has_usable_disk(&self) -> bool {
         self.is_serving || self.is_restored
+    }
+
+    /// Whether the node names a member as [`caught_up`](HoldingReply::caught_up).
+    pub fn has_seen_catch_up(&self, member: &NodeId) -> bool {
+        self.caught_up.as_ref().is_some_and(|members| members.contains(member))
     }
 
     /// Whether the node knows the same members, disks and regions as a history with this digest and

@@ -25,9 +25,6 @@ use crate::{
     Buckets, Configuration, Digest, Fate, Holder, Recoveries, most_replicas, quorum_hosts,
 };
 
-/// Stands for the stages of a member that has left all former quorums behind.
-const NO_LAGGARD: u32 = u32::MAX;
-
 /// Some nodes, by the node that stands for their host in a quorum.
 type ByHost = BTreeMap<NodeId, Vec<NodeId>>;
 
@@ -146,12 +143,11 @@ impl Holdings {
         missing.filter(|_| was_alone && passed < self.former.stages_before_disk(node)).cloned()
     }
 
-    /// The most stages that any reply has seen a member pass with its present disk. [`NO_LAGGARD`]
-    /// if a reply does not list the member.
+    /// The most stages that any reply has seen a member pass with its present disk.
     fn passed(&self, node: &NodeId) -> u32 {
         let passed = self.replies.values().filter_map(|reply| {
             let laggard = reply.laggards.as_ref()?.iter().find(|(id, _)| id == node);
-            Some(laggard.map_or(NO_LAGGARD, |(_, passed)| *passed))
+            Some(laggard.map_or(u32::MAX, |(_, passed)| *passed))
         });
         passed.max().unwrap_or(0)
     }

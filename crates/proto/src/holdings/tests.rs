@@ -150,22 +150,30 @@ fn host_that_has_counted_singly_must_catch_up() {
         cluster.history.insert(entry.unwrap()).unwrap();
         cluster
     };
-    let verdict = |cluster: Cluster, present: &str, laggards: &str| {
-        let laggards = Vec::from_iter(ids::<Vec<_>>(laggards).into_iter().map(|node| (node, 0)));
+    // `None` stands for the replies of the last release.
+    let told = |cluster: Cluster, present: &str, caught_up: Option<&str>| {
         let cluster = cluster.told(present, 0, "a b1 c");
-        cluster.with("a", |it| it.laggards = Some(laggards.clone())).has_all("")
+        let cluster = cluster.with(present, |it| it.laggards = Some(Vec::new()));
+        cluster.with("a", |it| it.caught_up = caught_up.map(ids))
     };
-    for (present, laggards, expected) in [
-        ("a c", "b1 b2", "unknown"),
-        ("a c", "b2", "unknown"),
-        ("a c", "", "yes"),
-        ("a c b1", "b1 b2", "yes"),
-        ("a b1 b2", "b1 b2", "yes"),
+    for (present, caught_up, expected) in [
+        ("a c", None, "unknown"),
+        ("a c", Some(""), "unknown"),
+        ("a c", Some("b1"), "unknown"),
+        ("a c", Some("b1 b2"), "yes"),
+        ("a c b1", Some(""), "yes"),
+        ("a b1 b2", None, "yes"),
     ] {
-        assert_eq!(verdict(enabled(), present, laggards), expected, "{present}: {laggards}");
-        assert_eq!(verdict(migrated(), present, laggards), expected, "{present}: {laggards}");
-        assert_eq!(verdict(founded(Level::LATEST), present, laggards), "yes");
+        let verdict = |cluster| told(cluster, present, caught_up).has_all("");
+        assert_eq!(verdict(enabled()), expected, "{present}: {caught_up:?}");
+        assert_eq!(verdict(migrated()), expected, "{present}: {caught_up:?}");
+        assert_eq!(verdict(founded(Level::LATEST)), "yes");
     }
+    let is_awaited = |caught_up| {
+        let holdings = told(enabled(), "a b1 b2 c", caught_up).holdings();
+        holdings.awaits_voucher(&ids::<Vec<_>>("b1 b2"))
+    };
+    assert_eq!([None, Some(""), Some("b1 b2")].map(is_awaited), [false, true, false]);
 }
 
 fn set_w(w: &str) -> Change {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dynkv_quorum::Groups;
 use dynkv_ring::{NodeId, PartitionId};
 
-use super::{ByHost, Holdings, NO_LAGGARD, Placement, QuorumRule, former::Counting};
+use super::{ByHost, Holdings, Placement, QuorumRule, former::Counting};
 use crate::{Fate, Holder, Quorum, are_keepers_limited, most_replicas, waits_for_disks};
 
 /// The answer to a question about copies. Only a yes may count as complete, or delete anything.
@@ -151,9 +151,13 @@ impl Holdings {
     /// seen them catch up. That needs their own answers, and that of the other member.
     pub fn awaits_voucher(&self, nodes: &[NodeId]) -> bool {
         let vouches = |node: &NodeId| self.reply(node).is_some_and(|it| it.laggards.is_some());
+        let may_keep_lone_writes = nodes.iter().any(|node| self.may_keep_lone_writes(node));
+        let mut others = self.replies.iter().filter(|(other, _)| !nodes.contains(other));
         nodes.iter().all(vouches)
             && self.missed_disks.is_empty()
-            && self.replies.keys().any(|other| !nodes.contains(other) && vouches(other))
+            && others.any(|(other, reply)| {
+                vouches(other) && (reply.caught_up.is_some() || !may_keep_lone_writes)
+            })
             && self.rules_out_former_quorums(&self.buckets(), nodes) != Answer::Yes
     }
 
@@ -171,14 +175,13 @@ impl Holdings {
     }
 
     /// Whether the host of a member may keep a write that its nodes have acknowledged singly. One
-    /// laggard is enough: it may have the hint, and a neighbour that has caught up the record.
+    /// node is enough: it may have the hint, and a neighbour that has caught up the record.
     fn may_keep_lone_writes(&self, node: &NodeId) -> bool {
         let members = self.membership.members().map(|state| state.member.id);
         let mut neighbours = members.filter(|other| self.hosts.of(*other) == self.hosts.of(*node));
+        let has_caught_up = |it: &NodeId| self.replies.values().any(|by| by.has_seen_catch_up(it));
         self.former.has_counted_singly(node)
-            && neighbours.any(|other| {
-                self.former.has_counted_singly(&other) && self.passed(&other) != NO_LAGGARD
-            })
+            && neighbours.any(|it| self.former.has_counted_singly(&it) && !has_caught_up(&it))
     }
 
     /// The number at which coordinators cap `w`. While a partition gains replicas, an absent node

@@ -381,13 +381,14 @@ fn messages_keep_their_numbers_and_bytes() {
     let members = vec![Holder { node: id("n1"), disk: 3 }];
     let mut held = HoldingReply::new([Configuration { partition: 1, epoch: 2, members }]);
     (held.is_serving, held.is_in_memory, held.sealed) = (true, true, (1..2).collect());
-    // Release 0.1.5 lacks the last four fields, and 0.1.6 the last two.
-    without(&mut pins, "HoldingReply", &held, &[FALSE, NULL, NULL, EMPTY]);
+    without(&mut pins, "HoldingReply", &held, &[FALSE, NULL, NULL, EMPTY, NULL]);
     (held.is_restored, held.laggards) = (true, Some(vec![(id("n2"), 4)]));
-    without(&mut pins, "HoldingReply with laggards", &held, &[NULL, EMPTY]);
+    without(&mut pins, "HoldingReply with laggards", &held, &[NULL, EMPTY, NULL]);
     held.basis = Some(Basis::of(&History::new(), &Buckets::default()));
     held.former_disks = vec![(Holder { node: id("n2"), disk: 5 }, 6)];
-    message(&mut pins, "HoldingReply with a basis", held);
+    without(&mut pins, "HoldingReply with a basis", &held, &[NULL]);
+    held.caught_up = Some(vec![id("n3")]);
+    message(&mut pins, "HoldingReply with members that have caught up", held);
     for step in [EmptyingStep::Begin, EmptyingStep::Ask, EmptyingStep::End] {
         let mut track = TrackEmptying::new(step, "b", "p".into());
         track.ticket = Some(1);

@@ -76,7 +76,7 @@ impl Backup {
             problems.extend(file.problem.or_else(add).map(|why| format!("{} {why}", file.path)));
         }
         if problems.is_empty() {
-            let gap = files.gap_of_new_disks().or_else(|| files.gap_of_move());
+            let gap = files.gap_of_new_disks().or_else(|| files.gap_of_absent());
             if gap.is_none() && files.may_lack_buckets() {
                 output::note(format_args!("warning: {}", Coverage::CAVEAT));
             }

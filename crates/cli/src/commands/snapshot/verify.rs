@@ -92,7 +92,7 @@ impl Verify {
             (report.whole_cluster, report.not_whole) = (Some(false), Some(why));
             return None;
         }
-        files.gap_of_move().or_else(|| files.may_lack_buckets().then(|| Coverage::CAVEAT.into()))
+        files.gap_of_absent().or_else(|| files.may_lack_buckets().then(|| Coverage::CAVEAT.into()))
     }
 
     fn read(&self, progress: &Progress) -> Result<VerifyReport, CliError> {

@@ -22,7 +22,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::sleep;
 
 use crate::{
-    cluster::View,
+    cluster::{View, disk::CAUGHT_UP},
     core::{
         Core,
         placement::{
@@ -34,7 +34,6 @@ use crate::{
 };
 
 const PASSED: Bytes = Bytes::from_static(b"stages-passed");
-const COUNT_HOSTS: Bytes = Bytes::from_static(b"count-hosts");
 
 const PERIOD: Duration = Duration::from_millis(500);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,17 +45,17 @@ pub(crate) struct Laggards {
     core: Arc<Core>,
     passed: Mutex<Passed>,
     /// The members that have counted singly, and have caught up since.
-    count_hosts: Mutex<BTreeSet<NodeId>>,
+    caught_up: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Laggards {
     pub(crate) fn load(core: Arc<Core>) -> Laggards {
         let passed = Mutex::new(load(&core, &PASSED));
-        let count_hosts = Mutex::new(load(&core, &COUNT_HOSTS));
-        Laggards { core, passed, count_hosts }
+        let caught_up = Mutex::new(load(&core, &CAUGHT_UP));
+        Laggards { core, passed, caught_up }
     }
 
-    /// Adds the laggards and their former disks to a reply.
+    /// Adds the laggards, their former disks and the members that have caught up to a reply.
     pub(crate) fn report(&self, view: &View, reply: &mut HoldingReply) {
         let laggards = self.list(view);
         let passed = self.passed.lock();
@@ -66,6 +65,7 @@ impl Laggards {
         };
         reply.former_disks = laggards.iter().filter_map(former).collect();
         reply.laggards = Some(laggards);
+        reply.caught_up = Some(self.caught_up.lock().iter().copied().collect());
     }
 
     /// The members that have not passed all stages, each with the number that it has passed. This
@@ -76,15 +76,23 @@ impl Laggards {
             // A new disk begins with the configurations of the founding.
             let seen = passed.get(&node).filter(|(seen_with, _)| *seen_with == disk);
             let stages = seen.map_or(0, |(_, stages)| *stages);
-            let lags = stages < view.former_quorums.stages() || self.may_count_singly(view, &node);
-            lags.then_some((node, stages))
+            (stages < view.former_quorums.stages()).then_some((node, stages))
         };
         let members = view.membership.members().map(|state| state.member.id);
         members.filter_map(|node| lagging(holder(view, &node)?)).collect()
     }
 
     fn may_count_singly(&self, view: &View, node: &NodeId) -> bool {
-        view.former_quorums.has_counted_singly(node) && !self.count_hosts.lock().contains(node)
+        view.former_quorums.has_counted_singly(node) && !self.caught_up.lock().contains(node)
+    }
+
+    /// The other members that this node has yet to see catch up.
+    fn awaited(&self, view: &View) -> Vec<NodeId> {
+        let mut awaited = BTreeSet::from_iter(self.list(view).into_iter().map(|(node, _)| node));
+        let members = view.membership.members().map(|state| state.member.id);
+        awaited.extend(members.filter(|node| self.may_count_singly(view, node)));
+        awaited.remove(&self.core.cluster.me.id);
+        Vec::from_iter(awaited)
     }
 
     /// Notes the disks of the laggards, and asks those that are up, until the node stops.
@@ -94,8 +102,7 @@ impl Laggards {
         loop {
             changes.mark_unchanged();
             let view = core.cluster.view();
-            let laggards = self.list(&view).into_iter().map(|(node, _)| node);
-            let laggards = Vec::from_iter(laggards.filter(|node| *node != core.cluster.me.id));
+            let laggards = self.awaited(&view);
             if laggards.is_empty() {
                 changes.changed().await;
                 continue;
@@ -155,7 +162,7 @@ impl Laggards {
             {
                 news.insert(node, (disk, stages));
                 if may_count_singly {
-                    self.count_hosts.lock().insert(node);
+                    self.caught_up.lock().insert(node);
                 }
             }
         }
@@ -189,11 +196,9 @@ impl Laggards {
             passed.extend(news);
             encode(&*passed)
         };
-        let count_hosts = encode(&*self.count_hosts.lock());
-        let note = vec![
-            (Space::Meta, PASSED, Some(passed)),
-            (Space::Meta, COUNT_HOSTS, Some(count_hosts)),
-        ];
+        let caught_up = encode(&*self.caught_up.lock());
+        let note =
+            vec![(Space::Meta, PASSED, Some(passed)), (Space::Meta, CAUGHT_UP, Some(caught_up))];
         if let Err(error) = write_durably(&*self.core.replica.storage, note).await {
             tracing::warn!(%error, "the members that have caught up were not noted on the disk");
         }
