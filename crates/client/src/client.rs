@@ -17,11 +17,10 @@ use crate::calls::pool::Pool;
 use crate::inner::{Inner, Location};
 use crate::watch::Watch;
 use crate::{
-    Apply, ClusterFile, ClusterView, ConnectError, CreateCluster, CreateSnapshot, Delete, Diff,
-    DrainHints, Error, Freeze, Get, Hints, InspectKey, LimitTransfers, List, ListBuckets, Metrics,
-    NodeHealth, NodeProgress, Options, Propose, Put, Repair, RepairStatus, SeedFailure,
-    SetBackgroundShare, Snapshots, Status, StopRepair, StopVerify, Transfers, Trees, Verify,
-    VerifyStatus,
+    Apply, ClusterFile, ClusterView, ConnectError, CreateCluster, Delete, Diff, DrainHints, Error,
+    Freeze, Get, Hints, InspectKey, LimitTransfers, List, ListBuckets, Metrics, NodeHealth,
+    NodeProgress, Options, Propose, Put, Repair, RepairStatus, SeedFailure, SetBackgroundShare,
+    Snapshots, Status, StopRepair, StopVerify, Transfers, Trees, Verify, VerifyStatus,
 };
 use crate::{ChangeMap, Fetched, Next, Update};
 
@@ -400,14 +399,6 @@ impl Client {
     /// To get snapshots of one moment, freeze all nodes before the first snapshot.
     pub fn freeze(&self, node: NodeId, time: Duration) -> Freeze {
         Freeze::of(self.inner.clone(), node, time)
-    }
-
-    /// Lets a node take a snapshot of its data, which it writes to a file on its disk. Needs an
-    /// administrator's certificate.
-    ///
-    /// The answer comes at once. [`snapshots`](Client::snapshots) shows when the file is complete.
-    pub fn create_snapshot(&self, node: NodeId, name: impl Into<String>) -> CreateSnapshot {
-        CreateSnapshot::of(self.inner.clone(), node, name.into())
     }
 
     /// Asks a node for the snapshots on its disk.

@@ -47,7 +47,7 @@ pub use data::update::{Next, Update};
 pub use dynkv_proto::Quorum;
 pub use error::{ConnectError, Error, SeedFailure};
 pub use operators::admin::{Apply, CreateCluster, DrainHints, Hints, Metrics, Propose, Status};
-pub use operators::backup::{BucketNames, CreateSnapshot, Freeze, ListBuckets, Snapshots};
+pub use operators::backup::{BucketNames, Freeze, ListBuckets, Snapshots};
 pub use operators::load::{LoadSampler, NodeLoad, metric_samples};
 pub use operators::maintenance::{
     Diff, InspectKey, NodeHealth, Repair, RepairStatus, StopRepair, StopVerify, Trees, Verify,

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynkv_proto::{
-    Basis, Blob, CreateSnapshotReply, Digest, FailureCode, Frame, FreezeReply, HoldingReply,
-    SnapshotsReply,
+    Basis, Blob, Digest, FailureCode, Frame, FreezeReply, HoldingReply, SnapshotsReply,
 };
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
@@ -322,31 +321,6 @@ impl Freeze {
         let Freeze { inner, recipient, time, timeout } = self;
         let timeout_ms = u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         let request = dynkv_proto::Freeze { timeout_ms };
-        ask_node(&inner, &recipient, deadline(&inner, timeout), RetryPolicy::Once, &request).await
-    }
-}
-
-/// A request to a node to take a snapshot. Created by
-/// [`Client::create_snapshot`](crate::Client::create_snapshot); await it to send it.
-#[derive(Clone)]
-#[must_use = "a request is only sent when it is awaited"]
-pub struct CreateSnapshot {
-    inner: Arc<Inner>,
-    recipient: Recipient,
-    name: String,
-    timeout: Option<Duration>,
-}
-
-into_future!(CreateSnapshot -> CreateSnapshotReply);
-
-impl CreateSnapshot {
-    pub(crate) fn of(inner: Arc<Inner>, node: NodeId, name: String) -> CreateSnapshot {
-        CreateSnapshot { inner, recipient: Recipient::Node(node), name, timeout: None }
-    }
-
-    async fn run(self) -> Result<CreateSnapshotReply, Error> {
-        let CreateSnapshot { inner, recipient, name, timeout } = self;
-        let request = dynkv_proto::CreateSnapshot { name };
         ask_node(&inner, &recipient, deadline(&inner, timeout), RetryPolicy::Once, &request).await
     }
 }

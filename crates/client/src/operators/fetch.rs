@@ -28,6 +28,8 @@ type Asked<T> = BoxFuture<'static, Result<T, Error>>;
 
 impl Client {
     /// Takes a snapshot of a node, as one file of a set.
+    ///
+    /// The answer comes at once. [`snapshots`](Client::snapshots) shows when the file is complete.
     pub fn take_snapshot(
         &self,
         node: NodeId,
