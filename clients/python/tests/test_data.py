@@ -281,7 +281,9 @@ class Data(unittest.TestCase):
     def test_watch_continues_behind_a_cursor(self):
         bucket = self.store.bucket("resumed")
         with bucket.watch() as watch:
-            cursor = next(event.cursor for event in watch if event.kind == "synced")
+            synced = next(event for event in watch if event.kind == "synced")
+        self.assertIsNone(synced.value)
+        cursor = synced.cursor
         bucket.map(b"\xff").increment("n", 3)
         with bucket.watch(cursor=cursor) as watch:
             event = next(event for event in watch if event.kind in ("change", "reset"))

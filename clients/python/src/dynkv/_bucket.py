@@ -92,7 +92,8 @@ class Event(Generic[T]):
     @property
     def versions(self) -> Versions[T]:
         """The state of the key, like `Bucket.read`."""
-        return self._bucket._of_json({"siblings": [], "context": ""} | self._described, "")
+        nothing = {"siblings": [], "context": "", "tag": ""}
+        return self._bucket._of_json(nothing | self._described, "")
 
     @property
     def value(self) -> T | None:
