@@ -60,6 +60,8 @@ enum Step {
         to: usize,
         removed: u8,
         added: u8,
+        /// Whether `to` reaches the reader's replica first, as a coordinator that is behind tries.
+        reads_first: bool,
     },
     Repeat {
         change: prop::sample::Index,
@@ -78,8 +80,11 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        4 => (0..3_usize, 0..3_usize, 0..8_u8, 0..8_u8)
-            .prop_map(|(read, to, removed, added)| Step::Change { read, to, removed, added }),
+        4 => (0..3_usize, 0..3_usize, 0..8_u8, 0..8_u8, any::<bool>()).prop_map(
+            |(read, to, removed, added, reads_first)| {
+                Step::Change { read, to, removed, added, reads_first }
+            }
+        ),
         3 => (any::<prop::sample::Index>(), 0..3_usize)
             .prop_map(|(change, to)| Step::Repeat { change, to }),
         2 => (0..3_usize, 0..3_usize).prop_map(|(from, to)| Step::Merge { from, to }),
@@ -96,17 +101,21 @@ proptest! {
     ) {
         let mut replicas: [State; 3] = Default::default();
         let (mut changes, mut floor, mut expected) = (Vec::new(), 0, BTreeSet::new());
-        // For each amount, those of its field that its writer had removed, directly or not.
+        // For each amount, those that its writer has read and removed.
         let mut past = BTreeMap::<i64, BTreeSet<i64>>::new();
         for (now, step) in (1_u64..).zip(steps) {
             match step {
-                Step::Change { read, to, removed, added } => {
+                Step::Change { read, to, removed, added, reads_first } => {
+                    if reads_first {
+                        let state = replicas[read].clone();
+                        replicas[to].merge(state, conflict);
+                    }
                     let is_removed = |field: &str| removed >> field.parse::<u8>().unwrap() & 1 == 1;
-                    let mut seen = BTreeSet::new();
+                    let (mut seen, mut older) = (BTreeSet::new(), BTreeSet::new());
                     for element in elements(&replicas[read]) {
                         if is_removed(&element.field) {
                             seen.insert(element.amount);
-                            seen.extend(&past[&element.amount]);
+                            older.extend(&past[&element.amount]);
                         }
                     }
                     let fields = (0..3).filter(|field| added >> field & 1 == 1);
@@ -115,12 +124,13 @@ proptest! {
                     let covered = covering(&replicas[read], &replicas[to], is_removed);
                     let change = State::of_change(ChangeId::new(now, 0), covered, &new);
                     replicas[to].merge(change.clone(), conflict);
-                    prop_assert!(amounts(&replicas[to]).is_disjoint(&seen), "an older one shows");
+                    let shown = amounts(&replicas[to]);
+                    prop_assert!(shown.is_disjoint(&seen), "a removed one shows");
+                    prop_assert!(shown.is_disjoint(&older) || !reads_first, "an older one shows");
                     expected.retain(|amount| !seen.contains(amount));
                     for element in new {
                         expected.insert(element.amount);
-                        let of_field = seen.iter().filter(|amount| *amount % 3 == element.amount % 3);
-                        past.insert(element.amount, of_field.copied().collect());
+                        past.insert(element.amount, seen.clone());
                     }
                     changes.push((now, change));
                 }

@@ -106,7 +106,7 @@ fn node_before_the_last_release_is_refused_by_name() {
         assert!(error.contains(REFUSAL) && error.contains("upgrade n3"), "{error}");
         let error = client.get("b", "k").r(3).pr(3).await.unwrap_err().to_string();
         assert!(error.contains(REFUSAL), "{error}");
-        let endpoint = world.endpoint_of(2);
+        let endpoint = world.endpoint_of(old);
         let first = &world.hosts[0];
         let connection = endpoint.connect(first.address, Expect::Node(first.id)).await.unwrap();
         let request = Frame::new(&Clock { partition: 0 }, Default::default());

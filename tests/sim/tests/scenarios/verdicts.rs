@@ -42,12 +42,12 @@ fn list_of_buckets_doubts_nodes_that_have_missed_the_end_of_a_move() {
     assert!(findings.answers.iter().any(|it| it == "bucket list no, unchecked"), "{findings:?}");
 }
 
-/// The only replica of the new region loses its disk, and the move ends before the refill.
+/// The only replica of the new region loses its disk, and the move ends before the refill. About
+/// one seed in eight then leaves a write that the backup lacks.
 #[test]
 fn backup_doubts_a_lost_disk_that_was_alone_in_its_region() {
-    let case = Case::draw(2_165_169_635);
-    assert_eq!((case.layout, case.quorum), (Layout::AddingRegion, Quorum::Local));
-    let findings = case.run();
+    let case = Case::new(8, Layout::AddingRegion, Quorum::Local, &[3, 2]);
+    let findings = Case { cut_at_ms: 3696, returns: Some(Return::Restored), ..case }.run();
     assert_eq!(findings.wrong, [""; 0]);
     assert!(findings.answers.iter().any(|it| it == "backup at the admission no"), "{findings:?}");
 }
