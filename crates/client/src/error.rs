@@ -3,7 +3,7 @@
 use std::fmt;
 
 use dynkv_net::{BindError, CertificateError, Refusal};
-use dynkv_proto::{FailureCode, Outcome, PutId};
+use dynkv_proto::{BelowFloor, FailureCode, Outcome, PutId};
 use dynkv_ring::NodeId;
 use thiserror::Error;
 
@@ -42,6 +42,9 @@ fn unreachable_text(cluster: &str, seeds: &[SeedFailure]) -> String {
     let revoked = Refusal::Revoked.to_string();
     if let Some(seed) = seeds.iter().find(|seed| seed.reason.contains(&revoked)) {
         return format!("cluster '{cluster}' refuses this client: {seed}");
+    }
+    if let Some(seed) = seeds.iter().find(|seed| seed.reason.contains(BelowFloor::CAUSE)) {
+        return format!("this client cannot use cluster '{cluster}', because {}", seed.reason);
     }
     let foreign = CertificateError::Foreign.to_string();
     let advice = if seeds.iter().any(|seed| seed.reason.contains(&foreign)) {

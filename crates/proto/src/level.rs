@@ -221,12 +221,18 @@ impl Features {
 /// A cluster has not enabled all features up to [`Level::FLOOR`].
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "the cluster has not enabled all features that dynkv {VERSION} needs (missing: {}). Either run dynkv {OLDEST_PEER} on all nodes, and enable each with its `dyn cluster enable`. Or stop all nodes, and run `dyn node migrate` for each, which cannot be undone",
+    "dynkv {VERSION} {}: {}. Either run dynkv {OLDEST_PEER} on all nodes, and enable each with its `dyn cluster enable`. Or stop all nodes, and run `dyn node migrate` for each, which cannot be undone",
+    Self::CAUSE,
     missing.join(", ")
 )]
 pub struct BelowFloor {
     /// The names of the features that are not enabled.
     pub missing: Vec<String>,
+}
+
+impl BelowFloor {
+    /// The words by which its message can be recognised.
+    pub const CAUSE: &str = "needs features that are not enabled";
 }
 
 #[cfg(test)]

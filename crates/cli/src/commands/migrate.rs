@@ -26,6 +26,14 @@ pub(super) struct Migrate {
 impl Migrate {
     pub(super) async fn run(self) -> Result<Exit, CliError> {
         for folder in node_folders(&self.data_dir) {
+            if !folder.join("node.json").exists() {
+                return Err(CliError::Refused(format!(
+                    "{} has the data of no node: name the folder that `dyn node start` uses",
+                    folder.display()
+                )));
+            }
+            #[cfg(unix)]
+            check_user(&folder)?;
             let enabled = migrate_store(&folder).await?.join(", ");
             let folder = folder.display();
             if enabled.is_empty() {
@@ -36,4 +44,21 @@ impl Migrate {
         }
         Ok(Exit::Ok)
     }
+}
+
+/// Opening a store creates files. A node could not open those of another user, such as root.
+#[cfg(unix)]
+fn check_user(folder: &std::path::Path) -> Result<(), CliError> {
+    use std::os::unix::fs::MetadataExt;
+
+    // Each start replaces this file.
+    let file = folder.join("node.json");
+    let owner = file.metadata().map_err(CliError::file("read", &file))?.uid();
+    if owner != rustix::process::geteuid().as_raw() {
+        return Err(CliError::Refused(format!(
+            "the node in {} runs as another user: run this command as that user, for example with `sudo -u '#{owner}'`",
+            folder.display()
+        )));
+    }
+    Ok(())
 }

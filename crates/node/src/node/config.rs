@@ -98,7 +98,9 @@ pub enum StartError {
         error: StorageError,
     },
     /// The directory needs a [migration](crate::migrate_store), which the operator must confirm.
-    #[error("the node does not start on {path}, because {cause}")]
+    #[error(
+        "the node does not start on {path}, because {cause}. If the other members have all features already, migrate only this host"
+    )]
     Migration {
         /// The data directory.
         path: PathBuf,

@@ -7,7 +7,7 @@ use crate::{
     migration::Migration,
     node::{config::StartError, salvage},
     support::{
-        data_dir::DataDir,
+        data_dir::{DataDir, DataDirError},
         env::Env,
         memory::small_options,
         storage::{FjallOptions, FjallStorage, Storage, write_durably},
@@ -60,7 +60,13 @@ pub(super) async fn prepare_store(
 /// # Errors
 /// [`StartError`] if the directory or its store cannot be opened or written. It can be repeated.
 pub async fn migrate_store(path: &Path) -> Result<Vec<String>, StartError> {
-    let mut data_dir = DataDir::open_existing(path)?;
+    let mut data_dir = match DataDir::open_existing(path) {
+        // The node has lost its store, and is refilled at its next start.
+        Err(DataDirError::NoStore { .. }) if path.join("node.json").exists() => {
+            return Ok(Vec::new());
+        }
+        opened => opened?,
+    };
     let storage = open_store(&mut data_dir, &small_options(), &Env::system())?;
     torn::note(&data_dir.store(), data_dir.boot, &storage).await.map_err(LoadError::from)?;
     let Some(Migration { cause, writes }) = Migration::of(&storage)? else { return Ok(Vec::new()) };

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dynkv_proto::{Recoveries, RecoveryChange};
+use dynkv_proto::{Features, Recoveries, RecoveryChange};
 use dynkv_ring::{Entry, History, NodeId};
 use thiserror::Error;
 
@@ -59,6 +59,8 @@ pub struct Restored {
     pub records: u64,
     /// The generation that begins, if the whole cluster is restored.
     pub generation: Option<u16>,
+    /// The names of the features that the snapshot lacked, and that the restore has enabled.
+    pub enabled: Vec<String>,
 }
 
 /// The node from which the snapshot `file` was taken.
@@ -193,6 +195,7 @@ fn restore(
         time_ms: reader.header.time_ms,
         records: 0,
         generation: None,
+        enabled: Vec::new(),
     };
     data_dir::restore(data_dir, &identity, |path| {
         let mut new = Filler::new(FjallStorage::open(path, &FjallOptions::default())?);
@@ -210,6 +213,7 @@ fn restore(
             }
         }
         if !history.is_empty() {
+            restored.enabled.extend(Features::fold(&history).missing().map(|feature| feature.name));
             migration::complete(&mut history).map_err(damaged)?;
             if new_disk.is_none() {
                 let generation = begin_generation(&mut history, &identity.node, generation)?;

@@ -208,6 +208,12 @@ impl Restore {
                 text::utc(restored.time_ms),
                 self.data_dir.display()
             ));
+            if !restored.enabled.is_empty() {
+                output::note(format_args!(
+                    "warning: the restore has enabled {}, which the snapshot lacked. Starting the node does that for the whole cluster, and cannot be undone. If your cluster runs an earlier release, restore with the `dyn` of that release instead",
+                    restored.enabled.join(", ")
+                ));
+            }
             generation = restored.generation;
         }
         for node in absent {

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use dynkv_node::MergedSnapshots;
 use dynkv_tests::{files::copy_folder, wait::eventually};
 use serde_json::Value;
 
@@ -106,6 +107,13 @@ fn backup_needs_a_host_that_has_written_alone() {
         assert_eq!(early.code, Some(5), "{early:?}");
         assert!(early.stderr.contains("n5, n5-2 may have acknowledged a write"), "{early:?}");
     }
+    // The files tell it, too, because the manifest of an earlier release may call them complete.
+    let mut files = MergedSnapshots::default();
+    for node in file(&fleet, "later/early/manifest.json")["nodes"].as_array().unwrap() {
+        let name = node["files"][0]["path"].as_str().unwrap();
+        files.add(&fleet.path("later/early").join(name)).unwrap();
+    }
+    assert!(files.gap_of_absent().unwrap().contains("n5, n5-2 may have acknowledged a write"));
 
     upgrade(&mut fleet, &[ALONE]);
     settle(&fleet);
@@ -119,6 +127,14 @@ fn backup_needs_a_host_that_has_written_alone() {
     for key in file(&fleet, "alone.json")["keys"].as_array().unwrap() {
         assert!(export.contains(&format!(r#""key":{}"#, key["key"])), "{key}");
     }
+}
+
+#[test]
+fn node_without_a_store_does_not_stop_the_migration_of_its_host() {
+    let (_turn, fleet) = unpack("0.1.8-no-resilience");
+    fs::remove_dir_all(fleet.path("data-n5/n5/store")).unwrap();
+    assert!(migrate(&fleet, 4));
+    fleet.run(&["node", "migrate", "--data-dir", &fleet.text("certs")]).fails(3, "of no node");
 }
 
 #[test]

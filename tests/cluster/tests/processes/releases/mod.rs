@@ -525,7 +525,10 @@ fn restore_snapshots(release: &str) {
             restore.push(&snapshot);
         }
         fs::remove_dir_all(&data).unwrap();
-        fleet.run(&restore).ok();
+        let restored = fleet.run(&restore);
+        let has_warned = restored.stderr.contains("the restore has enabled");
+        assert_eq!(has_warned, format_of(release) < FORMAT, "{restored:?}");
+        restored.ok();
     }
     start(&mut fleet, &[2, 0, 1, 3, 4]);
     compare(&fleet, &file(&fleet, "keys-of-backups.json"), 3);
