@@ -111,7 +111,8 @@ proptest! {
                         replicas[to].merge(state, conflict);
                     }
                     let is_removed = |field: &str| removed >> field.parse::<u8>().unwrap() & 1 == 1;
-                    let (mut seen, mut older) = (BTreeSet::new(), BTreeSet::new());
+                    let mut seen = BTreeSet::new();
+                    let mut older = BTreeSet::new();
                     for element in elements(&replicas[read]) {
                         if is_removed(&element.field) {
                             seen.insert(element.amount);

@@ -112,7 +112,8 @@ mod tests {
     #[tokio::test]
     async fn complete_or_empty_store_needs_no_migration() {
         assert_eq!(migrated(&[]).await, None);
-        let (old, all) = (founded_at(7, Level(7)), founded_at(7, Level::FLOOR));
+        let old = founded_at(7, Level(7));
+        let all = founded_at(7, Level::FLOOR);
         assert_eq!(migrated(&[("history", &all)]).await, None);
         assert_eq!(
             migrated(&[("history", &old), ("history/0", &all.missing_from(&old))]).await,
@@ -122,7 +123,8 @@ mod tests {
 
     #[tokio::test]
     async fn late_node_adds_only_features_that_it_has_missed() {
-        let (behind, ahead) = (founded_at(7, Level(7)), founded_at(7, Level(8)));
+        let behind = founded_at(7, Level(7));
+        let ahead = founded_at(7, Level(8));
         let part = ahead.missing_from(&behind);
         let first = migrated(&[("history", &behind), ("history/0", &part)]).await.unwrap();
         assert!(ahead.missing_from(&first).is_empty());

@@ -162,8 +162,10 @@ mod tests {
 
     #[test]
     fn nodes_that_prevent_a_feature_are_named() {
-        let (all, none) = (|| Some(Level::LATEST), || Some(Level::default()));
-        let (off, on) = (on([]), on(Level(1).features().map(|it| it.to_change())));
+        let all = || Some(Level::LATEST);
+        let none = || Some(Level::default());
+        let off = on([]);
+        let on = on(Level(1).features().map(|it| it.to_change()));
         let new = [node("n1", all()), node("n2", all())];
         check(&off, &new, "ready", "enable it with `dyn cluster enable moving`");
         check(&on, &new, "on", "");
