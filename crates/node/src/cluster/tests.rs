@@ -111,7 +111,7 @@ async fn cluster_below_the_floor_is_not_entered() {
     cluster.promise(attempt(1)).await.expect("it is stored");
     let accepted = cluster.accept(attempt(1), vec![me.clone()], old.to_bytes().into()).await;
     for failure in [accepted.unwrap_err(), cluster.learn(me.id, old).await.unwrap_err()] {
-        assert!(failure.message.contains("missing: one_life"), "{failure}");
+        assert!(failure.message.contains("not enabled: one_life."), "{failure}");
     }
     assert_eq!(cluster.founding(), None);
 }
