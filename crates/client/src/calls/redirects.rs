@@ -3,6 +3,7 @@
 //! While nodes join, the client's view names the future home replicas, but not which nodes already
 //! serve. A home that does not serve forwards the request to one that does, and the answer names
 //! the coordinator. To save the detour, the client asks that coordinator first for a while.
+//! Requests for a leader take the detour.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

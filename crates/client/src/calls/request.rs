@@ -107,8 +107,11 @@ impl Inner {
             (Target::Node(_) | Target::Any, Tier::Forwarding) => Vec::new(),
             (Target::Partition(partition) | Target::Leader(partition), Tier::Direct) => {
                 let homes = &*self.first_choices(view, partition);
-                let Routes { direct, forwarding } =
-                    self.redirects.lock().routes(partition, homes, Instant::now());
+                // Each client has its own redirects, but all must reach the same leader.
+                let Routes { direct, forwarding } = match routing.target {
+                    Target::Leader(_) => Routes { direct: homes.to_vec(), forwarding: Vec::new() },
+                    _ => self.redirects.lock().routes(partition, homes, Instant::now()),
+                };
                 // A leader is worth a long way, unlike the node that has read a write's context.
                 let is_plain = matches!(routing.retry, RetryPolicy::Put | RetryPolicy::AtMostOnce);
                 let preferred = routing.preferred.filter(|node| {

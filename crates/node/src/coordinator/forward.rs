@@ -22,7 +22,7 @@ use crate::{
 /// How often a request follows its partition to new home replicas.
 const MOVES_MAX: usize = 4;
 
-/// Tries the home replicas one by one, the fastest first.
+/// Tries the home replicas one by one.
 ///
 /// A put is tried at the next one only if the previous one certainly did nothing. If it may have
 /// been applied, only the client may repeat it, because it marks the repetition as a retry.
@@ -115,7 +115,8 @@ async fn ask(
     answered
 }
 
-/// The home replicas to try, the fastest first.
+/// The home replicas to try. A read goes to the fastest one. A write goes to the leader, at which
+/// other clients count in the same key.
 ///
 /// If this node can coordinate the request itself, unreachable replicas are left out. Waiting for
 /// them could take all the time that the request has.
@@ -131,7 +132,11 @@ fn in_order(core: &Core, context: &Context, envelope: &Envelope<'_>) -> VecDeque
                 && (envelope.key().is_none() || core.peers.is_reachable(*home))
         })
         .collect();
-    core.peers.sort_by_latency(&mut homes);
+    if envelope.is_write() {
+        homes.sort_by_key(|home| core.peers.is_failing(*home));
+    } else {
+        core.peers.sort_by_latency(&mut homes);
+    }
     context.near_first(&mut homes);
     homes.into()
 }

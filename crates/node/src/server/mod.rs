@@ -459,8 +459,9 @@ impl Server {
             },
             RECONFIG_PREPARE, Replicate => {
                 let layouts = frame.body.first_chunk().copied().map_or(0, u32::from_be_bytes);
+                let from = sender();
                 spawned(&self.reconfig, frame, responder, |reconfig, request| async move {
-                    reconfig.answer_prepare(request, layouts).await.map(bare)
+                    reconfig.answer_prepare(from?, request, layouts).await.map(bare)
                 });
             },
             RECONFIG_ACCEPT, Replicate => {

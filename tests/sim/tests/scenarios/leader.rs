@@ -4,8 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dynkv_client::{ChangeMap, Client, Error};
 use dynkv_proto::{BucketChange, BucketOneLife, FailureCode};
+use dynkv_ring::Change;
 use dynkv_sim::{
-    disk::Speed,
+    disk::{Sickness, Speed},
     world::{World, simulate},
 };
 use tokio::time::{Instant, sleep};
@@ -75,5 +76,34 @@ fn round_of_garbage_collection_sends_no_write_to_another_replica() {
         assert!(world.counters()["tombstones_dropped"] > 0);
         assert!(!inserting.is_subset(&one), "only the leader has written");
         assert_eq!((one.union(&other).count(), refusing.len()), (1, 1));
+    });
+}
+
+/// The new node cannot store values, so it forwards the writes of its future keys for good.
+#[test]
+fn all_clients_count_at_one_replica_while_a_node_joins() {
+    simulate(async {
+        let mut world = World::new(1, 4);
+        world.create_cluster(16, 3, 1).await;
+        world.hosts[3].disk.set_sickness(Some(Sickness::NearlyFull));
+        let client = world.client(5 * SECOND).await;
+        sleep(12 * SECOND).await;
+        let leaders = async || {
+            let mut names = Vec::new();
+            for key in 0..64 {
+                names
+                    .push(coordinator(client.change("b", key.to_string()).increment("n", 1)).await);
+            }
+            names
+        };
+        let before = leaders().await;
+        let info = world.node(3).unwrap().info().clone();
+        client.propose(Change::Join(world.member(3)), vec![info]).await.unwrap();
+        sleep(10 * SECOND).await;
+        // In the second round, the client knows which nodes forward.
+        for _ in 0..2 {
+            assert_eq!(leaders().await, before);
+        }
+        assert!(world.node(3).unwrap().metrics().contains(r#"outcome="Forwarded""#));
     });
 }

@@ -43,6 +43,19 @@ fn join_beside_a_hanging_disk_delays_no_export() {
     }
 }
 
+/// The seed picks the starved member. Some partitions have it as their first replica.
+#[test]
+fn join_beside_a_starved_member_delays_no_request() {
+    for seed in first_seeds(12) {
+        for layout in [Layout::Home, Layout::Unrelated] {
+            let row = Row::new(Fault::Starved, layout, seed);
+            let cells = row.run(&[Operation::Limit, Operation::List, Operation::Join]);
+            let is_right = |cell: &Cell| matches!(cell, Cell::Right { .. });
+            assert!(cells.iter().all(is_right), "{row:?}: {cells:?}");
+        }
+    }
+}
+
 /// The slow member may be the only one that knows of a round that a restored disk has missed.
 #[test]
 fn only_an_empty_disk_is_admitted_without_a_slow_member() {

@@ -32,11 +32,15 @@ pub(crate) fn misplaced(core: &Core) -> Option<PartitionId> {
     let me = core.cluster.me.id;
     view.membership.member(&me)?;
     core.partitions.find_misplaced(view.digest, |partition, Part { rules, members, .. }| {
-        let target = target(&view, partition);
-        let is_at_target = members.holders.len() == target.len()
-            && target.iter().all(|holder| members.holders.contains(holder));
-        !is_at_target || rules.holds() != members.homes.contains(&me) || rules.is_sealed()
+        !are_same(&members.holders, &target(&view, partition))
+            || rules.holds() != members.homes.contains(&me)
+            || rules.is_sealed()
     })
+}
+
+/// Whether these are the same replicas, in any order.
+pub(crate) fn are_same(members: &[Holder], others: &[Holder]) -> bool {
+    members.len() == others.len() && others.iter().all(|holder| members.contains(holder))
 }
 
 /// Whether a node is a member and can be reached. A departed member is never up, even if no

@@ -4,17 +4,18 @@ use dynkv_proto::{
     Accepted, Failure, FailureCode, Holder, ReconfigAccept, ReconfigAcceptReply, ReconfigJoin,
     ReconfigJoinReply, ReconfigPrepare, ReconfigPrepareReply, ReconfigReady, ReconfigReadyReply,
 };
-use dynkv_ring::PartitionId;
+use dynkv_ring::{NodeId, PartitionId};
 
 use crate::{
     core::{Core, placement::losses},
-    moves::reconfig::service::Reconfiguration,
+    moves::reconfig::{service::Reconfiguration, sick},
     support::storage::StorageError,
 };
 
 impl Reconfiguration {
     pub(crate) async fn answer_prepare(
         &self,
+        proposer: NodeId,
         request: ReconfigPrepare,
         layouts: u32,
     ) -> Result<ReconfigPrepareReply, Failure> {
@@ -26,8 +27,13 @@ impl Reconfiguration {
                 format!("node {} does not know the new disk of a member yet", core.cluster.me.id);
             return Err(Failure::not_done(FailureCode::Stale, message));
         }
+        let view = core.cluster.view();
+        let members = core.partitions.members(PartitionId(partition));
+        if members.epoch == epoch && sick::passed_over(core, &view, &members).contains(&proposer) {
+            let message = format!("node {proposer} hardly reacts, so another replica proposes");
+            return Err(Failure::not_done(FailureCode::Stale, message));
+        }
         if let Some(theirs) = all_members {
-            let view = core.cluster.view();
             core.cluster.serving(&view)?;
             if view.digest != theirs {
                 let message =
@@ -38,7 +44,6 @@ impl Reconfiguration {
                 });
             }
             // The proposer checks this, too.
-            let members = core.partitions.members(PartitionId(partition));
             if members.epoch == epoch && losses::waits(&view, &members) {
                 let message = losses::why_waiting(&view, &members);
                 return Err(Failure::not_done(FailureCode::Stale, message));

@@ -2,8 +2,8 @@
 //!
 //! A member that has promised is sealed: it serves no more requests at this epoch.
 //!
-//! Any node may propose. To avoid competing proposals, only the first reachable member does, and
-//! nodes that have been sealed, or have waited with their copy, for too long.
+//! Any node may propose. To avoid competing proposals, only the first member that is well does,
+//! and nodes that have been sealed, or have waited with their copy, for too long.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,7 +24,7 @@ use crate::{
         losses::{Fate, with_fate},
         next_epoch::{Freshness, shrinks},
     },
-    moves::reconfig::{answer::knows_disks, service::Reconfiguration},
+    moves::reconfig::{answer::knows_disks, service::Reconfiguration, sick},
     partitions::{Members, Part},
 };
 
@@ -163,7 +163,7 @@ struct Proposal<'a> {
 
 /// The answers to a prepare request.
 struct Promises {
-    /// The replicas that have promised.
+    /// The replicas that have promised, without sick ones that are not needed.
     sealed: Vec<NodeId>,
     /// The value accepted under the highest ballot.
     accepted: Option<Accepted>,
@@ -228,6 +228,13 @@ impl Proposal<'_> {
             {
                 promises.accepted = accepted;
             }
+        }
+        // Leaving out a seal is as safe as losing the answer that has reported it.
+        let sick = sick::passed_over(core, view, members);
+        let well: Vec<NodeId> =
+            promises.sealed.iter().copied().filter(|home| !sick.contains(home)).collect();
+        if suffices(&well) {
+            promises.sealed = well;
         }
         let gone = gone.nodes.iter().filter(|home| !promises.sealed.contains(home));
         let enough = match promises.accepted {

@@ -24,6 +24,7 @@ mod change;
 mod copy;
 mod hand_over;
 mod service;
+mod sick;
 
 pub(crate) use self::service::Reconfiguration;
 
@@ -45,7 +46,7 @@ use crate::{
     core::{
         Core,
         placement::{
-            all_placed, has_its_disk, is_up, losses,
+            all_placed, are_same, has_its_disk, is_up, losses,
             next_epoch::{Freshness, next, shrinks, survivors},
             receives, target,
         },
@@ -122,6 +123,7 @@ impl Reconfiguration {
         if core.replica.storage.problem().is_some_and(|problem| problem.stops_all_writes()) {
             return;
         }
+        sick::probe_replicas(core, &view).await;
         let overdue = self.overdue(&view, pace);
         let proposals = proposals(core, &view, pace, &overdue);
         if proposals.is_empty() {
@@ -167,8 +169,7 @@ impl Reconfiguration {
             if !may_decide {
                 return None;
             }
-            let is_moved = wanted.len() != members.holders.len()
-                || wanted.iter().any(|holder| !members.holders.contains(holder));
+            let is_moved = !are_same(&members.holders, &wanted);
             let view = &view;
             let mut highest = pace.highest.get(&partition.0).copied().unwrap_or_default();
             (is_moved || core.partitions.look(partition.0, |part| part.rules.is_sealed()))
@@ -266,8 +267,7 @@ fn proposals(core: &Core, view: &View, pace: &mut Pace, overdue: &[u32]) -> Vec<
             .partitions
             .look(partition.0, |part| (part.members.clone(), part.rules.is_sealed()));
         let target = target(view, partition);
-        let there = members.holders.len() == target.len()
-            && target.iter().all(|holder| members.holders.contains(holder));
+        let there = are_same(&members.holders, &target);
         if !sealed {
             pace.impatient_at.remove(&partition.0);
         }
@@ -280,7 +280,9 @@ fn proposals(core: &Core, view: &View, pace: &mut Pace, overdue: &[u32]) -> Vec<
         });
         // If no member is left, the first future member proposes.
         let next = target.iter().map(|holder| &holder.node);
-        let is_first = members.homes.iter().chain(next).find(|home| is_up(core, home)) == Some(&me);
+        let sick = sick::passed_over(core, view, &members);
+        let may_propose = |node: &&NodeId| is_up(core, node) && !sick.contains(node);
+        let is_first = members.homes.iter().chain(next).find(may_propose) == Some(&me);
         let is_overdue = overdue.binary_search(&partition.0).is_ok();
         let mine = (is_first || is_overdue) && !there || sealed && impatient_at <= now;
         let waits = pace.not_before.get(&partition.0).is_some_and(|at| *at > now);
