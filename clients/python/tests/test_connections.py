@@ -154,7 +154,7 @@ class Connections(unittest.TestCase):
 
     def test_untrusted_certificate_is_not_tried_again(self):
         bucket = self.bucket(f"https://{self.gateway()}")
-        refusal = mock.patch("ssl.SSLContext.wrap_socket", side_effect=ssl.SSLCertVerificationError)
+        refusal = mock.patch("ssl.SSLContext.wrap_bio", side_effect=ssl.SSLCertVerificationError)
         with refusal as handshake:
             self.assertRaisesRegex(dynkv.RequestError, "tls=", bucket.get, "k")
         self.assertEqual(handshake.call_count, 1)

@@ -84,8 +84,8 @@ class Wire(unittest.TestCase):
             return context.wrap_socket(accepted, server_side=True), peer
 
         server.get_request = accept_securely
-        trust = ssl.create_default_context(cafile=f"{folder.name}/ca.pem")
-        return f"https://localhost:{port}", trust
+        self.ca_file = f"{folder.name}/ca.pem"
+        return f"https://localhost:{port}", ssl.create_default_context(cafile=self.ca_file)
 
     def test_all_framings_carry_a_value(self):
         closing = whole(b"value", HEAD + b"Connection: close\r\n")
@@ -101,6 +101,18 @@ class Wire(unittest.TestCase):
             bucket = self.bucket(self.gateway(whole(b"1") + more, whole(b"2")))
             self.assertEqual([bucket.get("k"), bucket.get("k")], [b"1", b"2"])
             self.assertIsNot(*self.server.connections)
+
+    @unittest.skipUnless(hasattr(socket, "TCP_CORK"), "only Linux can join records in one packet")
+    def test_record_behind_an_answer_reaches_no_other_call(self):
+        def two_records_in_one_packet():
+            accepted = self.server.connections[0].connection
+            accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+            accepted.sendall(whole(b"1"))
+            return whole(b"stray")
+
+        url, trust = self.secure(two_records_in_one_packet, whole(b"2"))
+        bucket = self.bucket(url, tls=trust, timeout_s=PATIENCE_S)
+        self.assertEqual([bucket.get("k"), bucket.get("k")], [b"1", b"2"])
 
     def test_broken_answer_is_repeated(self):
         upgrade = b"HTTP/1.1 101 Go\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n"

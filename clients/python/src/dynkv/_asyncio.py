@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import os
 import socket
-import ssl
 import struct
 import threading
 from collections.abc import Callable, Coroutine, Iterator
@@ -40,10 +39,7 @@ class _Connection(Connection):
         self._is_late = False
         self._reads = 0
 
-    async def send(self, data: bytes) -> None:
-        await self._write(data)
-
-    async def receive(self) -> bytes:
+    async def _read(self) -> bytes:
         self._reads += 1
         if self._reads % _READS_IN_A_ROW == 0:
             await self._in_time(asyncio.sleep(0))
@@ -92,46 +88,6 @@ class _Connection(Connection):
         self._is_late = True
         with contextlib.suppress(OSError):
             self.socket.shutdown(socket.SHUT_RDWR)
-
-
-class _TlsConnection(_Connection):
-    def __init__(
-        self, connected: socket.socket, timeout_s: float, tls: ssl.SSLContext, host: str
-    ) -> None:
-        super().__init__(connected, timeout_s)
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = tls.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
-
-    async def shake_hands(self) -> None:
-        while True:
-            with contextlib.suppress(ssl.SSLWantReadError):
-                return self._tls.do_handshake()
-            await self._exchange_records()
-
-    async def send(self, data: bytes) -> None:
-        self._tls.write(data)
-        await super().send(self._outgoing.read())
-
-    async def receive(self) -> bytes:
-        if not self._incoming.pending and not self._tls.pending():
-            await self._exchange_records()
-        while True:
-            try:
-                return self._tls.read(READ_BYTES)
-            except ssl.SSLWantReadError:
-                pass
-            except ssl.SSLEOFError:
-                # As with a blocking socket, the reader decides whether the answer is whole.
-                return b""
-            await self._exchange_records()
-
-    async def _exchange_records(self) -> None:
-        if self._outgoing.pending:
-            await self._write(self._outgoing.read())
-        if data := await super().receive():
-            self._incoming.write(data)
-        else:
-            self._incoming.write_eof()
 
 
 class Asyncio:
@@ -188,11 +144,8 @@ async def _connect(
         opened.setblocking(False)
         opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         await _open(opened, peer, ticks(timeout_s, gives_up))
-        if address.tls is None:
-            return _Connection(opened, timeout_s)
-        connection = _TlsConnection(opened, timeout_s, address.tls, address.host)
-        connection.gives_up = gives_up
-        await connection.shake_hands()
+        connection = _Connection(opened, timeout_s)
+        await connection.shake_hands(address, gives_up)
         return connection
     except BaseException:
         opened.close()

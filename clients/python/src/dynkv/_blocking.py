@@ -74,21 +74,21 @@ async def _step(step: Callable[[], Coroutine[Any, Any, T]]) -> T:
 
 
 class _Connection(Connection):
-    async def send(self, data: bytes) -> None:
+    async def _write(self, data: bytes) -> None:
         if self.gives_up is None:
-            return self.in_time(self.socket.sendall, data)
+            return self._in_time(self.socket.sendall, data)
         # `sendall` does not tell how much it has sent when a tick ends.
         deadline = time.monotonic() + self._timeout_s
-        sent = self.in_time(self.socket.send, data)
+        sent = self._in_time(self.socket.send, data)
         while sent < len(data):
             if time.monotonic() > deadline:
                 raise TimeoutError("timed out")
-            sent += self.in_time(self.socket.send, memoryview(data)[sent:])
+            sent += self._in_time(self.socket.send, memoryview(data)[sent:])
 
-    async def receive(self) -> bytes:
-        return self.in_time(self.socket.recv, READ_BYTES)
+    async def _read(self) -> bytes:
+        return self._in_time(self.socket.recv, READ_BYTES)
 
-    def in_time(self, step: Callable[[A], T], argument: A) -> T:
+    def _in_time(self, step: Callable[[A], T], argument: A) -> T:
         """Calls a method of the socket, again after each tick."""
         wait_s = self._timeout_s if self.gives_up is None else min(self._timeout_s, TICK_S)
         # Only a slow request pays for the generator.
@@ -137,14 +137,8 @@ class Blocking:
             connected = _open(found[-1][0], found[-1][4], ticks(timeout_s, gives_up))
         try:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if address.tls is None:
-                return _Connection(connected, timeout_s)
-            connected = address.tls.wrap_socket(
-                connected, server_hostname=address.host, do_handshake_on_connect=False
-            )
             connection = _Connection(connected, timeout_s)
-            connection.gives_up = gives_up
-            connection.in_time(connected.do_handshake, False)
+            await connection.shake_hands(address, gives_up)
             return connection
         except BaseException:
             connected.close()

@@ -68,14 +68,33 @@ class Address:
 
 
 class Connection(ABC):
-    """A connection to a gateway. Its methods raise OSError."""
+    """A connection to a gateway. Its methods raise OSError.
+
+    TLS runs in memory, above a plain socket. An `SSLSocket` would not work with asyncio, nor with a
+    context that was made before gevent patched the module `ssl`.
+    """
 
     def __init__(self, connected: socket.socket, timeout_s: float) -> None:
         self.socket = connected
         self.reader = Reader()
-        # These two limit each `send` and `receive`.
+        # These two limit each `_write` and `_read`.
         self._timeout_s = timeout_s
         self.gives_up: GivesUp = None
+        self._tls: ssl.SSLObject | None = None
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+
+    async def shake_hands(self, address: Address, gives_up: GivesUp) -> None:
+        """Begins TLS, if the address has it."""
+        if address.tls is None:
+            return
+        self.gives_up = gives_up
+        tls = address.tls.wrap_bio(self._incoming, self._outgoing, server_hostname=address.host)
+        self._tls = tls
+        while True:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                return tls.do_handshake()
+            await self._exchange_records()
 
     async def begin(self, request: bytes, timeout_s: float) -> None:
         """Sends a request. The time limit also applies to each `receive` of its answer."""
@@ -83,7 +102,7 @@ class Connection(ABC):
         reader.begin()
         self._timeout_s = timeout_s
         try:
-            await self.send(request)
+            await self._write(self._encrypted(request))
         except OSError:
             # A gateway refuses a value that is too large without waiting for its end.
             with contextlib.suppress(OSError):
@@ -94,16 +113,50 @@ class Connection(ABC):
                 raise
             reader.is_reusable = False
 
-    @abstractmethod
-    async def send(self, data: bytes) -> None:
-        """Sends all the bytes."""
-
-    @abstractmethod
     async def receive(self) -> bytes:
-        """Returns the next bytes, or none at the end of the connection."""
+        """Returns the next bytes of the answer, or none at the end of the connection."""
+        if self._tls is None:
+            return await self._read()
+        if not self.has_unread_records():
+            await self._exchange_records()
+        while True:
+            try:
+                return self._tls.read(READ_BYTES)
+            except ssl.SSLWantReadError:
+                pass
+            except ssl.SSLEOFError:
+                # The reader decides whether the answer is whole.
+                return b""
+            await self._exchange_records()
+
+    def has_unread_records(self) -> bool:
+        """Whether TLS holds bytes that it has taken from the socket."""
+        return self._tls is not None and bool(self._incoming.pending or self._tls.pending())
 
     def close(self) -> None:
         self.socket.close()
+
+    def _encrypted(self, data: bytes) -> bytes:
+        if self._tls is None:
+            return data
+        self._tls.write(data)
+        return self._outgoing.read()
+
+    async def _exchange_records(self) -> None:
+        if self._outgoing.pending:
+            await self._write(self._outgoing.read())
+        if data := await self._read():
+            self._incoming.write(data)
+        else:
+            self._incoming.write_eof()
+
+    @abstractmethod
+    async def _write(self, data: bytes) -> None:
+        """Writes all the bytes to the socket."""
+
+    @abstractmethod
+    async def _read(self) -> bytes:
+        """Returns the next bytes of the socket, or none at its end."""
 
 
 class Runtime(Protocol):
@@ -167,6 +220,8 @@ class Pool:
 
 def has_ended(connection: Connection) -> bool:
     """Whether the gateway has closed an idle connection. An open one has nothing to read."""
+    if connection.has_unread_records():
+        return True
     # `select` fails for high descriptors, except on Windows, which has no `poll`.
     if not hasattr(select, "poll"):
         return bool(select.select([connection.socket], [], [], 0)[0])
