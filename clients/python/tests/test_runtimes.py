@@ -221,6 +221,29 @@ class Wire(unittest.TestCase):
         self.assertEqual((list(bucket.keys()), bucket.get("k")), (["a", "b"], b"v"))
         self.assertEqual(len(set(self.server.connections)), 1)
 
+    def test_address_without_a_scheme_uses_the_given_tls(self):
+        url, trust = self.secure(whole(b"v"))
+        self.assertEqual(self.bucket(url.removeprefix("https://"), tls=trust).get("k"), b"v")
+
+    def test_token_makes_an_address_without_a_scheme_https(self):
+        url, _ = self.secure()
+        bucket = self.bucket(url.removeprefix("https://"), token="secret")
+        self.assertRaisesRegex(dynkv.RequestError, f"{url} has a certificate", bucket.get, "k")
+
+    def test_plain_http_is_refused_with_tls(self):
+        tls = ssl.create_default_context()
+        with self.assertRaisesRegex(ValueError, "would not use the given tls"):
+            self.bucket("https://localhost", "http://localhost", tls=tls)
+        self.bucket(tls=tls)
+
+    def test_token_in_clear_text_stays_on_this_host(self):
+        # Making a store sends nothing.
+        for host in ("db1.example", "192.0.2.1", "[2001:db8::1]", "localhost.example"):
+            with self.assertRaisesRegex(ValueError, "token in clear text"):
+                self.bucket("http://localhost", f"HTTP://{host}:7480", token="secret")
+            self.bucket(f"http://{host}:7480", token="")
+        self.bucket("http://localhost", "http://127.0.0.2", "http://[::1]", token="secret")
+
     def test_tls_checks_the_authority_and_the_name(self):
         url, trust = self.secure()
         for bucket in (self.bucket(url), self.bucket(url.replace("localhost", "127.1"), tls=trust)):

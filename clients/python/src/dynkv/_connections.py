@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import itertools
 import os
 import select
@@ -48,14 +49,19 @@ def ticks(timeout_s: float, gives_up: GivesUp) -> Iterator[float]:
 class Address:
     """The URL of a gateway, in the parts that connections and requests need."""
 
-    def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
+    def __init__(self, url: str, tls: ssl.SSLContext | None, has_token: bool) -> None:
         if not isinstance(url, str):
             raise TypeError(f"{url!r} is no string: for a list of addresses, write connect(*urls)")
-        parts = urlsplit(url if "://" in url else f"http://{url}")
+        scheme = "https" if has_token or tls is not None else "http"
+        parts = urlsplit(url if "://" in url else f"{scheme}://{url}")
         if "," in parts.netloc.rpartition("@")[2]:
             raise ValueError(f"{url!r} has several addresses: write connect(*urls.split(','))")
         if parts.scheme not in ("http", "https") or not parts.hostname:
             raise ValueError(f"{url!r} is no address: write http://HOST:PORT or https://HOST:PORT")
+        if parts.scheme == "http" and tls is not None:
+            raise ValueError(f"{url!r} would not use the given tls: write https:// instead")
+        if parts.scheme == "http" and has_token and not _is_loopback(parts.hostname):
+            raise ValueError(f"{url!r} would get the token in clear text: write https:// instead")
         self.url = parts.geturl().rstrip("/")
         self.prefix = quote(parts.path.rstrip("/"), safe="/%:@!$&'()*+,;=")
         self.tls = (tls or ssl.create_default_context()) if parts.scheme == "https" else None
@@ -65,6 +71,13 @@ class Address:
         name = f"[{name.partition('%')[0]}]" if ":" in name else name
         #: The value of the header `Host`.
         self.authority = name if self.port == usual_port else f"{name}:{self.port}"
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
 
 
 class Connection(ABC):

@@ -107,8 +107,13 @@ def connect(
     token: from `dyn cert token`. The line break at the end of its file may be included.
     tls: for a private CA, `ssl.create_default_context(cafile="ca.pem")`.
     timeout_s: how long a call may take, repetitions included.
+
+    With a token or `tls`, an address without a scheme means HTTPS. Raises ValueError for "http://"
+    together with `tls`, or with a token for a host other than localhost or a loopback address.
     """
     if timeout_s <= 0:
         raise ValueError("timeout_s must be positive")
-    addresses = [Address(url, tls) for url in urls or ["http://127.0.0.1:7480"]]
-    return Store(Transport(addresses, token and token.strip(), timeout_s, Blocking()))
+    token = token and token.strip()
+    default = "http://127.0.0.1:7480" if tls is None else "https://127.0.0.1:7480"
+    addresses = [Address(url, tls, has_token=bool(token)) for url in urls or [default]]
+    return Store(Transport(addresses, token, timeout_s, Blocking()))
