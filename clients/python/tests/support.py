@@ -52,9 +52,11 @@ class Dev:
         until(lambda: b"are up to date" in subprocess.check_output(command), "equal replicas")
 
     def send(self, method, path, body):
+        """Returns the JSON of the answer, if it has a body."""
         request = urllib.request.Request(self.url + path, json.dumps(body).encode(), method=method)
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        direct.open(request, timeout=PATIENCE_S).close()
+        with direct.open(request, timeout=PATIENCE_S) as answer:
+            return json.loads(answer.read() or "null")
 
 
 def until(check, what):

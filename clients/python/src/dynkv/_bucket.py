@@ -15,11 +15,12 @@ from urllib.parse import quote, quote_from_bytes
 from . import _batch
 from ._batch import Operation
 from ._blocking import operation, stream
-from ._codecs import Codec
+from ._codecs import Codec, for_editing
 from ._counter import Counter
 from ._errors import BatchError, ConditionError, Error, IncompleteError, SiblingsError
 from ._http import CONTEXT_HEADER_MAX, Request, Transport, problem
 from ._map import Fields, Map, fields_of
+from ._original import Original
 from ._reader import Answer
 from ._watch import Watch, messages
 from ._wire import (
@@ -121,6 +122,7 @@ class Bucket(Generic[T]):
         self._transport = transport
         self._merge = merge
         self._codec = codec
+        self._edit_codec = for_editing(codec)
         self._delete_wins = delete_wins
         self._quoted = quote(name, safe="")
         self._path = f"/v1/kv/{self._quoted}"
@@ -215,7 +217,9 @@ class Bucket(Generic[T]):
         if blind or if_absent or (w, dw, pw, ttl_s, if_tag) != (None, None, None, None, None):
             options = {"w": w, "dw": dw, "pw": pw, "blind": blind or None, "ttl": ttl_text(ttl_s)}
             options["if_tag"] = condition(if_tag, if_absent)
-        return await self._put(key, value, options, dict(meta or {}), context, put_id)
+        data = self._codec.encode(value)
+        content_type = self._codec.content_type
+        return await self._put(key, data, content_type, options, dict(meta or {}), context, put_id)
 
     @operation
     async def delete(
@@ -256,28 +260,27 @@ class Bucket(Generic[T]):
 
         Siblings are merged. A value that another program writes meanwhile is kept, too. Without a
         default, a key that was deleted meanwhile stays deleted. If the block raises an exception,
-        nothing is written. The value keeps its expiry and metadata. For values that cannot be
-        changed in place, such as strings, use `update`. Without a default, it raises KeyError and
-        writes nothing if it finds no value, before or after the block.
+        nothing is written. The value keeps its expiry, content type and metadata. For values that
+        cannot be changed in place, such as strings, use `update`. Without a default, it raises
+        KeyError and writes nothing if it finds no value, before or after the block.
         """
-        versions, value = self._begin_edit(key, default)
+        original, value = self._begin_edit(key, default)
         yield value
-        self._end_edit(key, default, versions, value)
+        self._end_edit(key, default, original, value)
 
     @operation
-    async def _begin_edit(self, key: str | bytes, default: T | None) -> tuple[Versions[T], T]:
-        versions = await self._read_with_meta(key, {})
-        return versions, await self._current(key, versions, default)
+    async def _begin_edit(self, key: str | bytes, default: T | None) -> tuple[Original, T]:
+        return await self._read_for_change(key, default)
 
     @operation
     async def _end_edit(
-        self, key: str | bytes, default: T | None, versions: Versions[T], value: T
+        self, key: str | bytes, default: T | None, original: Original, value: T
     ) -> None:
         if default is None and not self._exists(await self._read(key, {})):
             # Deleted, or hidden by a failure. Either way the caller must know.
             raise KeyError(key)
         # No condition: the block cannot run again, and a sibling loses nothing.
-        await self._replace(key, value, versions, None, None)
+        await self._replace(key, value, original, None, None)
 
     @operation
     async def update(
@@ -292,7 +295,8 @@ class Bucket(Generic[T]):
 
         If another write comes between, `change` is called again with the new value. Raises
         ConditionError after at least 100 conflicts and `timeout_s`, and KeyError if there is
-        neither a value nor a default. The value keeps metadata and, without `ttl_s`, its expiry.
+        neither a value nor a default. The value keeps its content type, its metadata and, without
+        `ttl_s`, its expiry.
         """
         if inspect.iscoroutinefunction(change):
             raise TypeError("update cannot await its function: pass an ordinary one")
@@ -300,11 +304,10 @@ class Bucket(Generic[T]):
         deadline = time.monotonic() + self._transport.timeout_s
         conflicts = 0
         while True:
-            versions = await self._read_with_meta(key, {})
-            current = await self._current(key, versions, default)
+            original, current = await self._read_for_change(key, default)
             value = await self._transport.runtime.call(change, current)
             try:
-                await self._replace(key, value, versions, versions.tag, ttl)
+                await self._replace(key, value, original, original.tag, ttl)
                 return value
             except ConditionError as error:
                 conflicts += 1
@@ -450,10 +453,11 @@ class Bucket(Generic[T]):
         if_tags: the `if_tag` of each key.
         """
         shared = {"ttl": ttl_text(ttl_s), "meta": dict(meta or {})}
+        shared["content_type"] = self._codec.content_type
 
         def put(key: K) -> Operation:
             if_tag = condition(None if if_tags is None else if_tags[key], if_absent)
-            members = shared | self._members_of(values[key]) | {"if_tag": if_tag}
+            members = shared | value_member(self._codec.encode(values[key])) | {"if_tag": if_tag}
             return self._operation("put", key, members)
 
         await self._write_many({key: put(key) for key in values})
@@ -503,9 +507,6 @@ class Bucket(Generic[T]):
             line["put_id"] = put_id or os.urandom(16).hex()
         return Operation(line, is_repeated=put_id is not None)
 
-    def _members_of(self, value: T) -> dict[str, Any]:
-        return {"content_type": self._codec.content_type} | value_member(self._codec.encode(value))
-
     @stream
     async def _events(
         self, prefix: str | bytes = "", *, cursor: str | None = None, skip_existing: bool = False
@@ -523,37 +524,48 @@ class Bucket(Generic[T]):
             raise one.error
         return one.result
 
+    async def _read_for_change(self, key: str | bytes, default: T | None) -> tuple[Original, T]:
+        """Returns what `_replace` needs, and the merged value or a copy of the default."""
+        _check(key)
+        described = await self._run(self._operation("get", key, {}))
+        codec = self._edit_codec
+        versions = self._of_json(described, "", codec)
+        if self._exists(versions):
+            siblings = sorted(described["siblings"], key=_time_ms)
+            value = cast(T, await self._merged(key, versions))
+        elif default is None:
+            raise KeyError(key)
+        else:
+            siblings = []
+            value = codec.decode(codec.encode(default))
+        return Original(versions.context, versions.tag, siblings), value
+
     async def _replace(
-        self, key: str | bytes, value: T, read: Versions[T], if_tag: str | None, ttl: str | None
+        self, key: str | bytes, value: T, original: Original, if_tag: str | None, ttl: str | None
     ) -> None:
-        """Writes a changed value, with the expiry and the metadata of the one that was read."""
-        options: dict[str, Any] = {"ttl": ttl, "if_tag": if_tag}
-        meta = {}
-        if self._exists(read):
-            meta = read.meta or {}
-            if ttl is None and read.expires_ms is not None:
-                # With "keep", a touch since the read stays in effect.
-                options |= {"expires_ms": read.expires_ms, "ttl": "keep"}
-            elif ttl is None:
-                # Otherwise it would get the ttl of the bucket.
-                options["ttl"] = "none"
-        await self._put(key, value, options, meta, read.context, None)
+        """Writes a changed value, with the expiry, content type and metadata of the original."""
+        lifetime = original.lifetime() if ttl is None else {"ttl": ttl}
+        options = lifetime | {"if_tag": if_tag}
+        data = self._edit_codec.encode(value)
+        content_type = original.content_type(self._codec.content_type)
+        await self._put(key, data, content_type, options, original.meta(), original.context, None)
 
     async def _put(
         self,
         key: str | bytes,
-        value: T,
+        data: bytes,
+        content_type: str,
         options: dict[str, Any],
         meta: dict[str, str],
         context: str | None,
         put_id: str | None,
     ) -> Stored:
-        if not meta and _fits_header(context):
-            headers = {"Content-Type": self._codec.content_type}
-            body = self._codec.encode(value)
-            return await self._write("PUT", key, options, headers, body, context, put_id)
-        # Headers cannot carry all metadata, nor a long context.
-        members = options | self._members_of(value) | {"meta": meta, "context": context}
+        if not meta and content_type == self._codec.content_type and _fits_header(context):
+            headers = {"Content-Type": content_type}
+            return await self._write("PUT", key, options, headers, data, context, put_id)
+        # Headers cannot carry all metadata, every stored content type, or a long context.
+        members = options | value_member(data)
+        members |= {"content_type": content_type, "meta": meta, "context": context}
         return _stored(await self._run(self._operation("put", key, members, put_id)))
 
     async def _write(
@@ -606,14 +618,17 @@ class Bucket(Generic[T]):
             raise problem(answer, request)
         return replace(self._of_json(described, etag), meta=None)
 
-    def _of_json(self, described: dict[str, Any], etag: str) -> Versions[T]:
+    def _of_json(
+        self, described: dict[str, Any], etag: str, codec: Codec[T] | None = None
+    ) -> Versions[T]:
         if "fields" in described:
             shown = f"{self.name}/{_shown(key_of(described))}"
             raise Error(f"{shown} holds a map or a set: use map(key), or the fields of an event")
         siblings = described["siblings"]
-        latest: dict[str, Any] = max(siblings, key=lambda one: one.get("time_ms", 0), default={})
+        latest: dict[str, Any] = max(siblings, key=_time_ms, default={})
+        codec = self._codec if codec is None else codec
         return Versions(
-            [self._codec.decode(value_of(sibling)) for sibling in siblings],
+            [codec.decode(value_of(sibling)) for sibling in siblings],
             described["context"],
             etag,
             described["tag"],
@@ -640,14 +655,6 @@ class Bucket(Generic[T]):
         if self._merge is not None and len(versions.values) > 1 and self._exists(versions):
             return await self._transport.runtime.call(self._merge, versions.values)
         return self._value(key, versions)
-
-    async def _current(self, key: str | bytes, versions: Versions[T], default: T | None) -> T:
-        if self._exists(versions):
-            return cast(T, await self._merged(key, versions))
-        if default is None:
-            raise KeyError(key)
-        # A copy, because the caller may change it.
-        return self._codec.decode(self._codec.encode(default))
 
     def _path_of(self, key: str | bytes) -> str:
         return f"/v1/kv/{self._address(key)}"
@@ -677,6 +684,10 @@ def _read_options(r: int | None, pr: int | None, touch_s: float | None) -> dict[
 def _check(key: str | bytes) -> None:
     if not key:
         raise ValueError("the key is empty")
+
+
+def _time_ms(sibling: dict[str, Any]) -> int:
+    return int(sibling.get("time_ms", 0))
 
 
 def _fits_header(context: str | None) -> bool:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any, Protocol, TypeVar
+
+from ._json import Json
 
 T = TypeVar("T")
 
@@ -18,38 +19,6 @@ class Codec(Protocol[T]):
 
     def decode(self, data: bytes) -> T:
         """Returns the value. Raises ValueError if the bytes are not one."""
-
-
-_parse = json.JSONDecoder().raw_decode
-
-
-def parse_json(data: bytes) -> Any:
-    """Like `json.loads`, but faster for UTF-8 without leading space."""
-    try:
-        text = data.decode()
-        value, end = _parse(text)
-        if not text[end:].strip(" \t\r\n"):
-            return value
-    except (ValueError, AttributeError):
-        pass
-    # It reads the other forms, and words the errors.
-    return json.loads(data)
-
-
-class _Json:
-    content_type = "application/json"
-    # Equal values get equal bytes, so that unchanged ones are recognised.
-    _encoder = json.JSONEncoder(ensure_ascii=False, sort_keys=True, separators=(",", ":"))
-
-    def encode(self, value: Any) -> bytes:
-        return self._encoder.encode(value).encode()
-
-    def decode(self, data: bytes) -> Any:
-        try:
-            return parse_json(data)
-        except json.JSONDecodeError as error:
-            advice = "the stored value is no JSON; read it with codec=dynkv.TEXT or dynkv.BYTES"
-            raise json.JSONDecodeError(f"{error.msg} ({advice})", error.doc, error.pos) from None
 
 
 class _Text:
@@ -73,8 +42,15 @@ class _Bytes:
 
 
 #: Dictionaries, lists, strings, numbers, booleans and None.
-JSON: Codec[Any] = _Json()
+JSON: Codec[Any] = Json()
 #: Strings.
 TEXT: Codec[str] = _Text()
 #: Bytes, unchanged.
 BYTES: Codec[bytes] = _Bytes()
+
+_VERBATIM_JSON: Codec[Any] = Json(is_verbatim=True)
+
+
+def for_editing(codec: Codec[T]) -> Codec[T]:
+    """The codec with which `update` and `edit` read and write a value."""
+    return _VERBATIM_JSON if codec is JSON else codec

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
-
-from ._codecs import parse_json
 
 try:
     from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
@@ -41,7 +40,7 @@ class Answer:
         return next((it for other, it in self._headers.items() if other.lower() == name), None)
 
     def json(self) -> Any:
-        return parse_json(self.body)
+        return json.loads(self.body.decode())
 
 
 class Reader:

@@ -102,9 +102,9 @@ class Bucket(Generic[T]):
 
     @contextlib.asynccontextmanager
     async def edit(self, key: str | bytes, *, default: T | None = None) -> AsyncIterator[T]:
-        versions, value = await _awaited(self._runtime, self._blocking._begin_edit)(key, default)
+        original, value = await _awaited(self._runtime, self._blocking._begin_edit)(key, default)
         yield value
-        await _awaited(self._runtime, self._blocking._end_edit)(key, default, versions, value)
+        await _awaited(self._runtime, self._blocking._end_edit)(key, default, original, value)
 
 
 class Store:
