@@ -147,6 +147,15 @@ class Editing(unittest.TestCase):
         self.assertEqual((stored["meta"], stored["content_type"]), ({"a": "1", "by": "bob"}, "a/b"))
         self.assertNotIn("expires_ms", stored)
 
+    def test_edit_refuses_what_it_cannot_change_in_place(self):
+        for text in ("1", AMOUNT, '"text"', "true", "null"):
+            self.write(text, text)
+            with self.assertRaisesRegex(TypeError, "use update"), self.bucket.edit(text):
+                self.fail("the block has begun")
+        for codec, default in ((dynkv.TEXT, ""), (dynkv.BYTES, b"")):
+            editing = self.store.bucket("b", codec=codec).edit("absent", default=default)
+            self.assertRaisesRegex(TypeError, "use update", editing.__enter__)
+
     def test_repeated_member_is_not_dropped(self):
         text = '{"id":1,"id":2}'
         self.write("joined", text)

@@ -260,9 +260,9 @@ class Bucket(Generic[T]):
 
         Siblings are merged. A value that another program writes meanwhile is kept, too. Without a
         default, a key that was deleted meanwhile stays deleted. If the block raises an exception,
-        nothing is written. The value keeps its expiry, content type and metadata. For values that
-        cannot be changed in place, such as strings, use `update`. Without a default, it raises
-        KeyError and writes nothing if it finds no value, before or after the block.
+        nothing is written. The value keeps its expiry, content type and metadata. Without a
+        default, it raises KeyError and writes nothing if it finds no value, before or after the
+        block. It raises TypeError for a string or a number, which only `update` can change.
         """
         original, value = self._begin_edit(key, default)
         yield value
@@ -270,7 +270,14 @@ class Bucket(Generic[T]):
 
     @operation
     async def _begin_edit(self, key: str | bytes, default: T | None) -> tuple[Original, T]:
-        return await self._read_for_change(key, default)
+        original, value = await self._read_for_change(key, default)
+        if isinstance(value, str | bytes | int | float | None):
+            # An assignment in the block would be lost, and the old value written back.
+            raise TypeError(
+                f"{self.name}/{_shown(key)} has a value of the type {type(value).__name__}, which "
+                "edit cannot change in place: use update(key, function)"
+            )
+        return original, value
 
     @operation
     async def _end_edit(
