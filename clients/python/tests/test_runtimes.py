@@ -342,6 +342,27 @@ class Loop(unittest.TestCase):
         self.assertEqual(asyncio.run(use()), ([2], [[2]]))
         until(has_no_threads, "the end of the threads")
 
+    def test_coroutine_functions_are_refused(self):
+        async def callback(_):
+            pass
+
+        bucket = awaited_bucket(self, self.gateway())
+        for call in (
+            lambda: dynkv.aio.connect().bucket("b", merge=callback),
+            lambda: bucket.update("k", callback),
+            lambda: bucket.empty(confirm="b", progress=callback),
+        ):
+            self.assertRaisesRegex(TypeError, "ordinary function", call)
+        self.assertEqual(self.server.connections, [])
+
+    def test_child_runs_functions_in_its_own_threads(self):
+        gateway = test_transport.Repetition.gateway(
+            self, *[(200, TAGGED), (200, test_transport.STORED)] * 2
+        )
+        bucket = awaited_bucket(self, gateway.url)
+        self.assertEqual(bucket.update("k", len), 1)
+        self.assertTrue(test_connections.holds_in_child(lambda: bucket.update("k", len) == 1))
+
     def test_blocking_list_outlives_an_event_loop(self):
         async def first():
             return next(keys)

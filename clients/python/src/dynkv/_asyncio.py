@@ -94,7 +94,8 @@ class Asyncio:
     """The `Runtime` of the client for asyncio."""
 
     def __init__(self) -> None:
-        self._threads: ThreadPoolExecutor | None = None
+        # By the id of their process, because a fork copies a pool without its threads.
+        self._threads: dict[int, ThreadPoolExecutor] = {}
         self._local = threading.local()
 
     def turns(self) -> asyncio.Semaphore:
@@ -127,11 +128,12 @@ class Asyncio:
                 # A future cannot carry it. Coroutines replace it in the same way.
                 raise RuntimeError("a function passed to dynkv raised StopIteration") from error
 
-        threads = self._threads = self._threads or ThreadPoolExecutor(_CALLS_MAX, "dynkv")
+        threads = self._threads.get(os.getpid()) or ThreadPoolExecutor(_CALLS_MAX, "dynkv")
+        self._threads[os.getpid()] = threads
         return await asyncio.wrap_future(threads.submit(run))
 
     def close(self) -> None:
-        threads, self._threads = self._threads, None
+        threads = self._threads.pop(os.getpid(), None)
         if threads is not None:
             threads.shutdown(wait=False)
 

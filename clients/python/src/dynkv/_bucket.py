@@ -118,6 +118,7 @@ class Bucket(Generic[T]):
         codec: Codec[T],
         delete_wins: bool = False,
     ) -> None:
+        _check_function("merge", merge)
         self.name = name
         self._transport = transport
         self._merge = merge
@@ -305,8 +306,7 @@ class Bucket(Generic[T]):
         neither a value nor a default. The value keeps its content type, its metadata and, without
         `ttl_s`, its expiry.
         """
-        if inspect.iscoroutinefunction(change):
-            raise TypeError("update cannot await its function: pass an ordinary one")
+        _check_function("the function of update", change)
         ttl, pause_s = ttl_text(ttl_s), _PAUSE_S
         deadline = time.monotonic() + self._transport.timeout_s
         conflicts = 0
@@ -418,6 +418,7 @@ class Bucket(Generic[T]):
         progress: is called with the number of keys deleted so far.
         Raises IncompleteError if keys may be left.
         """
+        _check_function("progress", progress)
         if confirm != self.name:
             raise ValueError(f"nothing was deleted: to empty it, pass confirm={self.name!r}")
         parameters = {"confirm": confirm, "prefix": prefix, "drop": drop or None}
@@ -691,6 +692,11 @@ def _read_options(r: int | None, pr: int | None, touch_s: float | None) -> dict[
 def _check(key: str | bytes) -> None:
     if not key:
         raise ValueError("the key is empty")
+
+
+def _check_function(name: str, function: object) -> None:
+    if inspect.iscoroutinefunction(function):
+        raise TypeError(f"dynkv cannot await {name}: pass an ordinary function")
 
 
 def _time_ms(sibling: dict[str, Any]) -> int:

@@ -108,7 +108,7 @@ class Bucket(Generic[T]):
 
 
 class Store:
-    """See `dynkv.Store`. After a fork, connect again."""
+    """See `dynkv.Store`."""
 
     def __init__(self, blocking: _store.Store) -> None:
         self._runtime = runtime = Asyncio()
