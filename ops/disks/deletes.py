@@ -212,7 +212,7 @@ def check(machines: Machines, buckets: list[Bucket]) -> None:
         raise WrongError("the store has failed")
     machines.check()
     for bucket in buckets:
-        found = set(machines.run(f"ls {bucket.name}").split())
+        found = set(machines.run(f"ls --bucket {bucket.name}").split())
         kept = set(bucket.names(range(bucket.keys))) - set(bucket.deleted())
         if found - kept:
             raise WrongError(f"{bucket.name} has {len(found - kept)} keys that were removed")

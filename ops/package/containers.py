@@ -174,7 +174,8 @@ def chart(engine: Engine, values: list[str], growth: str, zones: list[str]) -> N
 
     def check(step: str) -> None:
         written = set(keys)
-        expect(f"{step}: {len(written)} keys are kept", written - set(dyn("ls b").split()), set())
+        listed = set(dyn("ls --bucket b").split())
+        expect(f"{step}: {len(written)} keys are kept", written - listed, set())
         expect(f"{step}: the job is safe to repeat", engine.run(job), founded)
 
     with writing(lambda key: dyn(f"put b/{key} v"), keys), writing(put, keys):

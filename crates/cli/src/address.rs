@@ -25,6 +25,10 @@ pub(crate) enum AddressError {
     EmptyKey { text: String },
     #[error("'{}' is not a key in hexadecimal: give an even number of the digits 0-9 and a-f", printable(.text))]
     Hex { text: String },
+    #[error(
+        "'{key}' may be BUCKET/KEY, as `dyn ls` prints it, or a key that begins with '{bucket}/': {advice}"
+    )]
+    Ambiguous { bucket: String, key: String, advice: &'static str },
     #[error(transparent)]
     Bucket(#[from] BucketError),
 }
@@ -54,6 +58,23 @@ impl Address {
         };
         Ok(Address { bucket, key })
     }
+}
+
+/// The key in `text`, if that is an address in `bucket`.
+pub(crate) fn key_in<'a>(bucket: &str, text: &'a [u8]) -> Option<&'a [u8]> {
+    text.strip_prefix(bucket.as_bytes())?.strip_prefix(b"/")
+}
+
+/// Refuses a bare key of `bucket` that looks like a whole address.
+pub(crate) fn check_bare(
+    bucket: &str,
+    key: &[u8],
+    advice: &'static str,
+) -> Result<(), AddressError> {
+    if key_in(bucket, key).is_some() {
+        return Err(AddressError::Ambiguous { bucket: bucket.into(), key: show_key(key), advice });
+    }
+    Ok(())
 }
 
 /// `BUCKET/KEY` for messages, in quotes if it has a blank that would not show otherwise.

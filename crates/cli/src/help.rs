@@ -28,18 +28,18 @@ const EXAMPLES: [(&str, &[&str]); 14] = [
         &[
             "dyn get carts/alice",
             "dyn get carts/alice -o cart.txt",
-            "dyn ls carts/ | dyn get --stdin --json",
+            "dyn ls carts | dyn get --stdin --json",
         ],
     ),
     (
         "delete",
         &[
             "dyn delete carts/alice",
-            "dyn ls cache | dyn delete --stdin --bucket cache --dry-run",
+            "dyn ls cache | dyn delete --stdin --dry-run",
             "dyn ls -0 cache/to | dyn delete --stdin -0",
         ],
     ),
-    ("ls", &["dyn ls carts/", "dyn ls carts/al --ordered --limit 10"]),
+    ("ls", &["dyn ls carts", "dyn ls carts/al --ordered --limit 10"]),
     ("touch", &["dyn put sessions/s1 alice --ttl 1m", "dyn touch sessions/s1 --ttl 30m"]),
     (
         "map",

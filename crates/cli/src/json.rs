@@ -9,9 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::address::Address;
 
-pub(crate) use dynkv_http::json::{
-    add_key, add_value, bucket, bucket_with_ttl, fields, merged, of_key,
-};
+pub(crate) use dynkv_http::json::{add_value, bucket, bucket_with_ttl, fields, merged, of_key};
 
 /// The output of `get --json`.
 pub(crate) fn fetched(address: &Address, fetched: &Fetched) -> Value {

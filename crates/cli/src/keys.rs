@@ -10,7 +10,7 @@ use futures_util::stream::FuturesOrdered;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::address::{Address, AddressError, key_cell, show_key};
+use crate::address::{Address, AddressError, check_bare, key_cell, show_key};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::{json, output, text};
@@ -30,15 +30,14 @@ pub(crate) struct Keys {
     /// BUCKET/KEY, separated by the first slash; a single key without a slash is in `default`
     #[arg(value_name = "KEY", required = true, conflicts_with = "stdin")]
     keys: Vec<String>,
-    /// Read the keys from standard input, one BUCKET/KEY in each line, as `dyn ls BUCKET/` prints
-    /// them
+    /// Read the keys from standard input, one BUCKET/KEY in each line, as `dyn ls` prints them
     #[arg(long)]
     stdin: bool,
     /// With --stdin: each key ends with a zero byte, as after `dyn ls -0`
     #[arg(short = '0', long, requires = "stdin", conflicts_with = "keys")]
     null: bool,
-    /// All keys are in this bucket, and are written without it, as `dyn ls BUCKET` prints them. A
-    /// slash is then a part of the key
+    /// All keys are in this bucket, and are written without it, as `dyn ls --bucket` prints them.
+    /// A slash is then a part of the key, but a key that begins with BUCKET/ is refused
     #[arg(long, value_name = "BUCKET")]
     bucket: Option<String>,
     /// Only print each key as BUCKET/KEY, whether or not it exists. The cluster is not contacted
@@ -228,7 +227,10 @@ pub(crate) fn first_column(Address { bucket, key }: &Address, is_hex: bool) -> S
 /// Reads a key of `bucket`, whose name must be valid. Without a bucket, reads `BUCKET/KEY`.
 fn address(bucket: Option<&str>, text: &[u8], is_hex: bool) -> Result<Address, AddressError> {
     match bucket {
-        Some(bucket) => Address::from_bytes(&[bucket.as_bytes(), b"/", text].concat(), is_hex),
+        Some(bucket) => {
+            check_bare(bucket, text, "leave out --bucket, and give whole addresses")?;
+            Address::from_bytes(&[bucket.as_bytes(), b"/", text].concat(), is_hex)
+        }
         None => Address::from_bytes(text, is_hex),
     }
 }
@@ -282,12 +284,16 @@ fn addresses(
                     // The start of a further bare key could be taken for a bucket.
                     has_ended = true;
                     format!(
-                        "'{}' has no bucket, and the rest was not read: list keys with `dyn ls BUCKET/`, or add --bucket",
+                        "'{}' has no bucket, and the rest was not read: write BUCKET/KEY, or add --bucket",
                         show_key(line)
                     )
                 }
                 _ => match address(bucket, line, is_hex) {
                     Ok(address) => return Some(Ok(address)),
+                    Err(error @ AddressError::Ambiguous { .. }) => {
+                        has_ended = true;
+                        format!("{error}; the rest was not read")
+                    }
                     Err(error) => error.to_string(),
                 },
             };
@@ -404,5 +410,12 @@ mod tests {
         let read = addresses(&b"users/1\nbare\n\n \n/\n"[..], Some("b"), false, false);
         let read = Vec::from_iter(read.map(|it| it.unwrap().to_string()));
         assert_eq!(read, ["b/users/1", "b/bare", "'b/ '", "b//"]);
+    }
+
+    #[test]
+    fn address_beside_a_bucket_ends_the_input() {
+        let read = addresses(&b"bb/1\nb\nb/1\nnext\n"[..], Some("b"), false, false);
+        let read = Vec::from_iter(read.map(|it| it.map_or("?".into(), |it| it.to_string())));
+        assert_eq!(read, ["b/bb/1", "b/b", "?"]);
     }
 }

@@ -1,6 +1,5 @@
 //! `dyn ls`
 
-use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
@@ -8,10 +7,10 @@ use clap::Args;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use dynkv_client::proto::{DEFAULT_BUCKET, check_bucket_name};
 use dynkv_client::{Client, List};
-use serde_json::{Map, Value};
+use serde_json::json;
 use tokio::time::timeout;
 
-use crate::address::{Address, key_cell, show_key};
+use crate::address::{check_bare, key_cell, key_in, show_key};
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -23,15 +22,18 @@ const BUCKETS_WITHIN: Duration = Duration::from_secs(2);
 
 /// List the keys of a bucket
 ///
-/// Prints the keys as they arrive, in no particular order unless you give --ordered or a range. The
-/// last line, on stderr, says whether the list is complete: whether enough replicas answered in
-/// every partition that no acknowledged write can be missing. If not, the exit code is 5.
+/// Prints each key as BUCKET/KEY, which is how `get` and `delete` read it. The keys come in no
+/// particular order unless you give --ordered or a range. The last line, on stderr, says whether
+/// the list is complete: whether enough replicas answered in every partition that no acknowledged
+/// write can be missing. If not, the exit code is 5.
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
-    /// BUCKET for its bare keys. BUCKET/ or BUCKET/PREFIX for keys with their bucket, as `get` and
-    /// `delete` need them without --bucket
+    /// BUCKET, or BUCKET/PREFIX
     #[arg(default_value = DEFAULT_BUCKET)]
     bucket: String,
+    /// List this bucket, and print its keys without it, as `get --bucket` reads them
+    #[arg(long = "bucket", value_name = "BUCKET", conflicts_with = "bucket")]
+    bare: Option<String>,
     /// Only keys that begin with this text
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     prefix: String,
@@ -47,57 +49,32 @@ pub(crate) struct Ls {
     /// Print at most this many keys
     #[arg(long, value_name = "KEYS", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Continue a list that --limit has cut off: give its last key, and ask for the same order
+    /// Continue a list that --limit has cut off: give its last key as it was printed, and ask for
+    /// the same order
     #[arg(long, value_name = "KEY")]
     after: Option<String>,
     /// Print keys in hexadecimal, as `get --key-hex` reads them. The keys of --from, --before and
     /// --after are then hexadecimal, too
     #[arg(long)]
     key_hex: bool,
-    /// Print BUCKET/KEY, and end it with a zero byte, for `xargs -0` and `--stdin -0`
+    /// End each key with a zero byte, for `xargs -0` and `--stdin -0`
     #[arg(short = '0', long, conflicts_with = "json")]
     null: bool,
-    /// Whether keys are printed with their bucket.
-    #[arg(skip)]
-    has_slash: bool,
-    /// Print each key as JSON: {"key": ...}, or {"key_hex": ...} for one that is not UTF-8
+    /// Print each key as JSON: {"bucket": ..., "key": ...}, with "key_hex" for a key that is not
+    /// UTF-8
     #[arg(long, conflicts_with = "key_hex")]
     json: bool,
     #[command(flatten)]
     connection: DataConnection,
 }
 
-/// How another command could take a bare key for other keys.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Risk {
-    Slash,
-    LineBreak,
-}
-
-impl Risk {
-    fn warning(self, bucket: &str, key: &[u8]) -> String {
-        let key = show_key(key);
-        match self {
-            Risk::Slash => format!(
-                "warning: other commands take '{key}' for BUCKET/KEY: list with `dyn ls {bucket}/`, or give `get` and `delete` --bucket {bucket}"
-            ),
-            Risk::LineBreak => format!(
-                "warning: other commands take '{key}' for other keys, because of its line break: list with `dyn ls -0 {bucket}/`"
-            ),
-        }
-    }
-}
-
 impl Ls {
     pub(crate) fn run(mut self) -> Result<Exit, CliError> {
-        if let Some((bucket, prefix)) = self.bucket.clone().split_once('/') {
-            if !prefix.is_empty() && !self.prefix.is_empty() {
-                return Err(CliError::Usage("give the prefix once: leave out --prefix".into()));
-            }
-            (self.bucket, self.has_slash) = (bucket.into(), true);
-            self.prefix += prefix;
+        if let Some(bucket) = &self.bare {
+            self.bucket.clone_from(bucket);
+        } else {
+            self.read_addresses()?;
         }
-        self.has_slash |= self.null;
         let is_raw = !self.json && !self.key_hex && !io::stdout().is_terminal();
         check_bucket_name(&self.bucket)?;
         block_on(async {
@@ -106,7 +83,6 @@ impl Ls {
             let (limit, mut is_whole, mut last) = (self.limit.unwrap_or(u64::MAX), true, None);
             let (mut pages, mut keys, mut failed) = (0u64, 0u64, 0u64);
             let (mut first_error, mut left_out) = (None, 0);
-            let mut warned = BTreeSet::new();
             while keys < limit
                 && let Some(page) = list.next().await
             {
@@ -119,15 +95,10 @@ impl Ls {
                         // One write for a whole page: one for each key would take most of the time.
                         let mut lines = Vec::new();
                         for key in &page.keys {
-                            // Before the key, because a closed pipe ends the command.
-                            if let Some(risk) = self.risk(key, is_raw)
-                                && warned.insert(risk)
-                            {
-                                output::note(risk.warning(&self.bucket, key));
-                            }
-                            match is_raw && self.breaks_line(key) {
-                                true => left_out += 1,
-                                false => lines.extend(self.line(key, is_raw)),
+                            if is_raw && self.breaks_line(key) {
+                                left_out += 1;
+                            } else {
+                                lines.extend(self.line(key, is_raw));
                             }
                         }
                         output::data(&lines)?;
@@ -177,6 +148,32 @@ impl Ls {
         })
     }
 
+    /// Takes the prefix out of `BUCKET/PREFIX`, and the bucket out of `--after`.
+    fn read_addresses(&mut self) -> Result<(), CliError> {
+        if let Some((bucket, prefix)) = self.bucket.clone().split_once('/') {
+            if !prefix.is_empty() && !self.prefix.is_empty() {
+                return Err(CliError::Usage("give the prefix once: leave out --prefix".into()));
+            }
+            self.bucket = bucket.into();
+            self.prefix += prefix;
+        }
+        for bound in self.from.iter().chain(&self.before) {
+            let advice = "give --from and --before without the bucket, or list with --bucket";
+            check_bare(&self.bucket, bound.as_bytes(), advice)?;
+        }
+        if let Some(after) = self.after.as_mut().filter(|after| !after.is_empty()) {
+            let Some(key) = key_in(&self.bucket, after.as_bytes()) else {
+                return Err(CliError::Usage(format!(
+                    "--after '{}' is not in the bucket: write {}/KEY, as the list has printed it",
+                    show_key(after.as_bytes()),
+                    self.bucket
+                )));
+            };
+            *after = String::from_utf8_lossy(key).into_owned();
+        }
+        Ok(())
+    }
+
     /// Whether an empty list suggests a forgotten or mistyped bucket. A script that names its
     /// bucket is spared the search for others.
     fn may_mean_another_bucket(&self) -> bool {
@@ -191,7 +188,7 @@ impl Ls {
         let names = names.unwrap_or_default();
         let others = names.buckets.iter().filter(|name| **name != self.bucket);
         let advice = match text::some(others.map(|name| text::printable(name))) {
-            others if !others.is_empty() => format!("try `dyn ls BUCKET/` with one of: {others}"),
+            others if !others.is_empty() => format!("try `dyn ls BUCKET` with one of: {others}"),
             _ if names.complete => return,
             _ => "`dyn bucket list` shows the other buckets".into(),
         };
@@ -226,43 +223,37 @@ impl Ls {
 
     /// The option that continues a list after `key`, as a shell reads it.
     fn after_option(&self, key: &[u8]) -> String {
+        let start = self.line_start();
         let is_plain = |text: &&str| !text.contains(|c: char| c.is_control() || c == '\'');
         match str::from_utf8(key).ok().filter(is_plain) {
-            Some(text) if !self.key_hex => format!("--after='{text}'"),
+            Some(key) if !self.key_hex => {
+                format!("--after='{}{key}'", start.replace('\'', r"'\''"))
+            }
             _ => {
                 let has_text = !self.key_hex && (self.from.is_some() || self.before.is_some());
                 let range = if has_text { ", and the range in hexadecimal" } else { "" };
-                format!("--key-hex --after={}{range}", HEXLOWER_PERMISSIVE.encode(key))
+                let after = text::quoted(&(start + &key_cell(key, true)));
+                format!("--key-hex --after={after}{range}")
             }
         }
     }
 
-    /// Whether a part of the key could be taken for the address of another key. Bare keys in lines
-    /// are printed in any case, as scripts expect.
+    /// Whether a part of the key could be taken for another key.
     fn breaks_line(&self, key: &[u8]) -> bool {
-        let ends = |byte: &u8| *byte == 0 || !self.null && b"\n\r".contains(byte);
-        self.has_slash && key.iter().any(ends)
+        key.iter().any(|byte| *byte == 0 || !self.null && b"\n\r".contains(byte))
     }
 
-    fn risk(&self, key: &[u8], is_raw: bool) -> Option<Risk> {
-        if self.has_slash || self.json || self.key_hex {
-            None
-        } else if is_raw && key.iter().any(|byte| b"\n\r".contains(byte)) {
-            Some(Risk::LineBreak)
-        } else {
-            (key.contains(&b'/') && Address::from_bytes(key, false).is_ok()).then_some(Risk::Slash)
-        }
+    /// The text before each key.
+    fn line_start(&self) -> String {
+        if self.bare.is_some() { String::new() } else { format!("{}/", self.bucket) }
     }
 
     /// A raw key keeps its control characters.
     fn line(&self, key: &[u8], is_raw: bool) -> Vec<u8> {
-        let bucket = self.has_slash.then_some(&*self.bucket);
         if self.json {
-            let mut object = Map::from_iter(bucket.map(|name| ("bucket".into(), name.into())));
-            json::add_key(&mut object, key);
-            return format!("{}\n", Value::from(object)).into_bytes();
+            return format!("{}\n", json::of_key(&self.bucket, key, json!({}))).into_bytes();
         }
-        let mut line = bucket.map(|name| format!("{name}/")).unwrap_or_default().into_bytes();
+        let mut line = self.line_start().into_bytes();
         line.extend(if is_raw { key.to_vec() } else { key_cell(key, self.key_hex).into_bytes() });
         line.push(if self.null { 0 } else { b'\n' });
         line

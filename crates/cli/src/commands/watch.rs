@@ -26,15 +26,19 @@ const VALUE_CHARS_MAX: usize = 200;
 
 /// Print the keys of a bucket, and then their changes
 ///
-/// Prints `put KEY VALUE` or `gone KEY` until Ctrl-C, with tabs between them. The latest state of
-/// each key arrives at least once; states in between may be left out. If changes may have been
-/// missed, `reset` is printed, then all keys, then `synced`. A key that was not printed between
-/// these two lines is gone. The value of a counter is its number. Stderr tells when a key expires.
+/// Prints `put BUCKET/KEY VALUE` or `gone BUCKET/KEY` until Ctrl-C, with tabs between them. The
+/// latest state of each key arrives at least once; states in between may be left out. If changes
+/// may have been missed, `reset` is printed, then all keys, then `synced`. A key that was not
+/// printed between these two lines is gone. The value of a counter is its number. Stderr tells when
+/// a key expires.
 #[derive(Debug, Args)]
 pub(crate) struct Watch {
     /// The bucket
     #[arg(default_value = DEFAULT_BUCKET)]
     bucket: String,
+    /// Watch this bucket, and print its keys without it, as `get --bucket` reads them
+    #[arg(long = "bucket", value_name = "BUCKET", conflicts_with = "bucket")]
+    bare: Option<String>,
     /// Only keys that begin with this text
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     prefix: String,
@@ -61,7 +65,10 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
+    pub(crate) fn run(mut self) -> Result<Exit, CliError> {
+        if let Some(bucket) = &self.bare {
+            self.bucket.clone_from(bucket);
+        }
         check_bucket_name(&self.bucket)?;
         let mut saved = self.first_cursor()?;
         block_on(async {
@@ -126,7 +133,11 @@ impl Watch {
                 ("change", json::fetched(&address, &fetched))
             }
             WatchEvent::Change { key, fetched } => {
-                output::line(line(&key_cell(&key, self.key_hex), &fetched))?;
+                let mut name = key_cell(&key, self.key_hex);
+                if self.bare.is_none() {
+                    name = format!("{}/{name}", self.bucket);
+                }
+                output::line(line(&name, &fetched))?;
                 // A further column would look like a sibling.
                 expiry::note(&Address { bucket: self.bucket.clone(), key: key.into() }, &fetched);
                 return Ok(());

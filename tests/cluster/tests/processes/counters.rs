@@ -117,7 +117,7 @@ fn counters_count_up_and_down() {
     assert_eq!(run("counter get v/k -r 3").ok(), "7\n");
     let watched = run("watch v --count 1");
     assert!(watched.stderr.contains("v/k expires in 2h "), "{watched:?}");
-    assert!(watched.ok().ends_with("put\tk\t7\n"));
+    assert!(watched.ok().ends_with("put\tv/k\t7\n"));
     run("counter add v/k 1.5").fails(2, "whole number");
     run(&format!("counter add v/k {}", i64::MAX)).fails(3, "64 bits");
     run("counter reset v/k -w 3").ok();

@@ -120,16 +120,16 @@ fn values_survive_a_restart_of_the_cluster() {
     let listed = home.run(&["ls", "carts"]);
     let mut keys: Vec<_> = std::str::from_utf8(&listed.stdout).unwrap().lines().collect();
     keys.sort_unstable();
-    assert_eq!((listed.code, keys), (Some(0), vec!["alice", "bob"]));
+    assert_eq!((listed.code, keys), (Some(0), vec!["carts/alice", "carts/bob"]));
     assert!(
         listed.stderr.contains("complete") && !listed.stderr.contains("incomplete"),
         "{}",
         listed.stderr
     );
     let first = home.run(&["ls", "carts", "--ordered", "--limit", "1"]);
-    assert!(first.stderr.contains("--after='alice'"), "{first:?}");
-    assert_eq!(home.run(&["ls", "carts", "--ordered", "--after=alice"]).ok(), "bob\n");
-    assert_eq!(home.run(&["ls", "carts", "--from", "a", "--before", "bob"]).ok(), "alice\n");
+    assert!(first.stderr.contains("--after='carts/alice'"), "{first:?}");
+    assert_eq!(home.run(&["ls", "carts", "--ordered", "--after=carts/alice"]).ok(), "carts/bob\n");
+    assert_eq!(home.run(&["ls", "carts", "--from", "a", "--before", "bob"]).ok(), "carts/alice\n");
     stop(dev);
 
     let dev = home.dev();

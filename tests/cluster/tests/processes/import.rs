@@ -182,7 +182,7 @@ fn forgotten_changes_are_not_undone() {
     says(&skipped, 0, "add --replace-newer");
     assert_eq!(run(&fleet, "ls b").stdout, b"");
     says(&import(&fleet, &export, "--restore-missing"), 0, "stored 1");
-    assert_eq!(run(&fleet, "ls b").ok(), "session\n");
+    assert_eq!(run(&fleet, "ls b").ok(), "b/session\n");
 }
 
 #[test]

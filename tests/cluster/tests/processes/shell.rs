@@ -87,10 +87,8 @@ fn files_keys_and_values_stay_what_they_are() {
 fn many_keys_stay_in_their_bucket() {
     let fleet = Fleet::start();
     sh(&fleet, "dyn put cache/users/1 a; dyn put cache/bare b; dyn put users/1 c");
-    let listed = run(&fleet, "ls cache");
-    assert!(listed.stderr.starts_with("warning: other commands take 'users/1' for"), "{listed:?}");
     let cases = [
-        ("dyn ls cache/ 2>&1 > keys", "complete: 2 keys\n"),
+        ("dyn ls cache 2>&1 > keys; sort keys", "complete: 2 keys\ncache/bare\ncache/users/1\n"),
         ("dyn get --bucket cache users/1", "a"),
         ("dyn get --bucket cache users/1 bare", "cache/users/1\ta\ncache/bare\tb\n"),
         ("dyn delete --bucket cache/users 1 || echo $?", "2\n"),
@@ -99,15 +97,20 @@ fn many_keys_stay_in_their_bucket() {
         ("DYN_CLUSTER=none dyn get --dry-run --json k", "{\"bucket\":\"default\",\"key\":\"k\"}\n"),
         ("echo bare | dyn delete --stdin --dry-run || echo $?", "2\n"),
         (
-            "dyn ls cache --ordered | dyn delete --stdin --bucket cache --dry-run",
+            "dyn ls --bucket cache --ordered | dyn delete --stdin --bucket cache --dry-run",
             "cache/bare\ncache/users/1\n",
         ),
-        ("dyn ls cache | dyn delete --stdin --bucket cache; dyn ls cache; dyn get users/1", "c"),
+        (
+            "dyn ls --bucket cache | dyn delete --stdin --bucket cache; dyn ls cache; dyn get users/1",
+            "c",
+        ),
         (
             "dyn delete users/1 users/2 2>&1 || echo $?",
             "dyn: users/2 does not exist\n1 key deleted, 1 not found\n1\n",
         ),
-        ("dyn put 'lines/a\nb' v; dyn ls lines 2>&1 > keys | grep -c 'its line break'", "1\n"),
+        ("dyn put 'lines/a\nb' v; dyn ls lines || echo $?", "5\n"),
+        ("dyn ls --bucket lines || echo $?", "5\n"),
+        ("dyn ls -0 --bucket lines | dyn get --stdin -0 --bucket lines", "lines/a\\nb\tv\n"),
     ];
     for (script, expected) in cases {
         assert_eq!(sh(&fleet, script), expected, "{script}");
@@ -115,10 +118,51 @@ fn many_keys_stay_in_their_bucket() {
 }
 
 #[test]
+fn printed_keys_name_the_same_keys() {
+    let fleet = Fleet::start();
+    let printers = [
+        "dyn ls cache | dyn delete --stdin",
+        "dyn ls cache | xargs -n 1 dyn delete",
+        "dyn ls cache --key-hex | dyn delete --stdin --key-hex",
+        "dyn watch cache --count 1 | grep ^put | cut -f 2 | dyn delete --stdin",
+    ];
+    for printer in printers {
+        sh(&fleet, "dyn put cache/users/1 cached -w 3; dyn put users/1 kept -w 3");
+        sh(&fleet, printer);
+        assert_eq!(sh(&fleet, "dyn ls cache; dyn get users/1"), "kept", "{printer}");
+    }
+
+    sh(&fleet, "for key in a b/a c; do dyn put b/$key v -w 3; done");
+    let pages = "last=; for page in 1 2 3; do
+        last=$(dyn ls b --ordered --limit 1 --after \"$last\"); echo $last; done";
+    assert_eq!(sh(&fleet, pages), "b/a\nb/b/a\nb/c\n");
+    assert_eq!(sh(&fleet, "dyn ls --bucket b --ordered --after b/a"), "c\n");
+}
+
+#[test]
+fn address_in_place_of_a_bare_key_is_refused() {
+    let fleet = Fleet::start();
+    sh(&fleet, "dyn put b/k v -w 3; dyn put b/b/k v -w 3");
+    let told = sh(&fleet, "dyn ls b | dyn delete --stdin --bucket b 2>&1 || echo exit $?");
+    assert!(told.contains("leave out --bucket") && told.ends_with("exit 2\n"), "{told}");
+    for line in [
+        "delete --bucket b b/k",
+        "get --bucket b k b/k",
+        "export b --key b/k",
+        "ls b --from b/k",
+        "ls b --before b/k",
+    ] {
+        run(&fleet, line).fails(2, "'b/k' may be BUCKET/KEY");
+    }
+    run(&fleet, "ls b --after k").fails(2, "write b/KEY");
+    assert_eq!(sh(&fleet, "dyn ls b --ordered"), "b/b/k\nb/k\n");
+}
+
+#[test]
 fn bare_ls_names_the_buckets_with_keys() {
     let fleet = Fleet::start();
     sh(&fleet, "dyn put carts/alice a -w 3; dyn put users/1 b -w 3");
-    let advice = "bucket 'default' has no keys; try `dyn ls BUCKET/` with one of: carts, users";
+    let advice = "bucket 'default' has no keys; try `dyn ls BUCKET` with one of: carts, users";
     until("ls names them", || run(&fleet, "ls").stderr == format!("{advice}\ncomplete: 0 keys\n"));
     assert_eq!(sh(&fleet, "dyn ls"), "");
     assert_eq!(sh(&fleet, "dyn ls --prefix a 2>&1"), "complete: 0 keys\n");

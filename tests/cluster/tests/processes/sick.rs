@@ -16,7 +16,9 @@ use crate::{
 
 fn start_watch(fleet: &Fleet, bucket: &str) -> Process {
     let mut watch = command(DYN, fleet.dir.path());
-    Process::start(watch.env("DYN_CLUSTER", fleet.cluster_file()).args(["watch", bucket]))
+    Process::start(
+        watch.env("DYN_CLUSTER", fleet.cluster_file()).args(["watch", "--bucket", bucket]),
+    )
 }
 
 /// A watch that has listed its bucket.
@@ -60,7 +62,7 @@ pub(crate) fn check_commands(fleet: &Fleet, fault: &str, mut earlier: Process) {
         lines
     };
     let keys = ["a", "c", "e", "e2", "f"];
-    assert_eq!(sorted(run("ls @").ok()), keys);
+    assert_eq!(sorted(run("ls --bucket @").ok()), keys);
     let listed = start_watch(fleet, fault).lines_until("synced");
     for key in keys {
         assert!(listed.iter().any(|line| line.starts_with(&format!("put\t{key}\t"))), "{listed:?}");
@@ -70,7 +72,7 @@ pub(crate) fn check_commands(fleet: &Fleet, fault: &str, mut earlier: Process) {
     let file = fleet.text(&format!("{fault}.ndjson"));
     std::fs::write(&file, run("export @").ok()).unwrap();
     run(&format!("import {file} --bucket @-copy --verify")).ok();
-    assert_eq!(sorted(run("ls @-copy").ok()), keys);
+    assert_eq!(sorted(run("ls --bucket @-copy").ok()), keys);
 
     run("bucket set @-sessions ttl=1h").ok();
     run("put @-sessions/k v").ok();

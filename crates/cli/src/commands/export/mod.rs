@@ -17,7 +17,7 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use crate::address::Address;
+use crate::address::{Address, check_bare};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -66,7 +66,7 @@ pub(crate) struct Export {
     /// store that was set aside gives one node's copy, which is marked as not complete
     #[arg(long, value_name = "PATH", conflicts_with = "r")]
     from: Option<PathBuf>,
-    /// Only this key of the named buckets
+    /// Only this key of the named buckets, written without its bucket
     #[arg(long, value_name = "KEY", requires = "buckets", conflicts_with = "prefix")]
     key: Option<String>,
     /// Only the keys of the named buckets that begin with this text
@@ -82,6 +82,12 @@ pub(crate) struct Export {
 impl Export {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         self.buckets.iter().try_for_each(|bucket| check_bucket_name(bucket))?;
+        if let Some(key) = &self.key {
+            for bucket in &self.buckets {
+                let advice = "give --key without the bucket, or select such a key with --prefix";
+                check_bare(bucket, key.as_bytes(), advice)?;
+            }
+        }
         if let Some(path) = &self.from {
             let selection =
                 offline::Selection { buckets: self.buckets, key: self.key, prefix: self.prefix };
