@@ -13,6 +13,7 @@ use crate::daemon::logging::{self, LogOptions};
 use crate::error::CliError;
 use crate::exit::{self, Exit};
 use crate::output;
+use crate::value::ValueArgument;
 
 /// An always writable, masterless key-value store
 ///
@@ -62,6 +63,15 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// The value that the command stores, if it takes one.
+    fn value_mut(&mut self) -> Option<&mut ValueArgument> {
+        match self {
+            Command::Put(put) => Some(&mut put.value),
+            Command::Map(map) => map.value_mut(),
+            _ => None,
+        }
+    }
+
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         let (filter, options) = match &self {
             Command::Node(node) => ("info", node.log_options()),
@@ -155,7 +165,12 @@ pub(crate) fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
         ErrorKind::UnknownArgument if is_bucket_set => property_with_dashes(error, &args),
         _ => error,
     });
-    Cli::from_arg_matches(&matches?)
+    let mut cli = Cli::from_arg_matches(&matches?)?;
+    if let Some(value) = cli.command.value_mut() {
+        let checked = value.check_words(&args);
+        checked.map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, error))?;
+    }
+    Ok(cli)
 }
 
 /// The error for `--ttl 1h` in place of `ttl=1h`.
@@ -200,7 +215,7 @@ pub(crate) fn report(error: &clap::Error) -> ExitCode {
 
 fn usage_message(error: &clap::Error) -> String {
     if error.kind() == ErrorKind::InvalidUtf8 {
-        return "an argument is not UTF-8: give such a key with --key-hex, and such a value as @FILE or - (stdin)".into();
+        return "an argument is not UTF-8: give such a key with --key-hex".into();
     }
     let text = error.to_string().replace("invalid digit found in string", "write a whole number");
     if text.contains("argument '--prefix'") && text.contains("dyn delete") {
@@ -263,6 +278,9 @@ mod tests {
     fn usage_errors_are_one_helpful_line() {
         for (line, expected) in [
             ("dyn put k", "<VALUE>"),
+            ("dyn put k v --file f", "cannot be used"),
+            ("dyn put k --file=f", "write --file FILE"),
+            ("dyn map assign k field --file=f", "write --file FILE"),
             ("dyn get", "usage: dyn get"),
             ("dyn delete --prefix a", "bucket empty"),
             ("dyn get k --stdin", "cannot be used"),

@@ -116,7 +116,12 @@ impl CliError {
             | CliError::NodeCertificate { .. }
             | CliError::File { .. }
             | CliError::Usage(_)
-            | CliError::Value(ValueError::NoFile | ValueError::NoText | ValueError::Read { .. })
+            | CliError::Value(
+                ValueError::NamesFile { .. }
+                | ValueError::DoubledAt
+                | ValueError::AttachedFile
+                | ValueError::Read { .. },
+            )
             | CliError::Connect(ConnectError::ClusterFile(_) | ConnectError::NoSeeds { .. }) => {
                 Exit::Usage
             }
@@ -183,7 +188,7 @@ mod tests {
     #[test]
     fn bad_input_and_refusals_differ() {
         let exit = |error: CliError| error.exit();
-        assert_eq!(exit(ValueError::NoFile.into()), Exit::Usage);
+        assert_eq!(exit(ValueError::DoubledAt.into()), Exit::Usage);
         let too_large = ValueError::TooLarge { what: "stdin".into(), bucket: "b".into(), limit: 1 };
         assert_eq!(exit(too_large.into()), Exit::Refused);
         assert_eq!(exit(ConnectError::NoSeeds { cluster: "c".into() }.into()), Exit::Usage);

@@ -20,7 +20,8 @@ const EXAMPLES: [(&str, &[&str]); 14] = [
         &[
             "dyn put carts/alice '2 apples'",
             "date | dyn put cache/today - --ttl 30m",
-            "dyn put --literal -- notes/1 \"$text\"",
+            "dyn put -- notes/1 \"$text\"",
+            "date > today.txt; dyn put notes/2 --file today.txt",
         ],
     ),
     (

@@ -1,96 +1,97 @@
-//! Values on the command line: literal, from a file or from stdin.
+//! Values on the command line: text, a file or stdin.
 
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dynkv_client::proto::CONTEXT_BYTES_MAX;
 use thiserror::Error;
 
-use crate::text::bytes;
+use crate::text::{bytes, quoted};
 
 /// The value argument of a command.
 #[derive(Debug, Args)]
 pub(crate) struct ValueArgument {
-    /// The value: the text itself, @FILE, or - for stdin (@@x for text that begins with @; write
-    /// -- before text that begins with -)
-    #[arg(allow_negative_numbers = true)]
-    value: OsString,
-    /// Store the argument as it is, also if it is - or begins with @
-    #[arg(long)]
-    literal: bool,
+    /// The value as text, or - for stdin. After --, every value is text, also - and --json
+    #[arg(allow_negative_numbers = true, required_unless_present = "file")]
+    value: Option<OsString>,
+    /// Read the value from this file
+    #[arg(long, value_name = "FILE", conflicts_with = "value")]
+    file: Option<PathBuf>,
+    /// Whether the value stands after `--`.
+    #[arg(skip)]
+    is_escaped: bool,
 }
 
 impl ValueArgument {
-    /// See [`ValueSource::open`].
-    pub(crate) fn open(&self) -> Result<OpenValue, ValueError> {
-        match self.literal {
-            true => ValueSource::Text(self.value.as_encoded_bytes().into()).open(),
-            false => ValueSource::parse(self.value.to_str().ok_or(ValueError::NoText)?)?.open(),
+    /// Looks at the command line `args` for what clap does not report.
+    pub(crate) fn check_words(&mut self, args: &[OsString]) -> Result<(), ValueError> {
+        let mut parts = args.splitn(2, |word| word == "--");
+        let options = parts.next().unwrap_or_default();
+        // The value is the last positional argument, so any word after `--` puts it there.
+        self.is_escaped = parts.next().is_some_and(|rest| !rest.is_empty());
+        // Otherwise the text in `dyn put KEY "$text"` could name a file.
+        if options.iter().any(|word| word.as_encoded_bytes().starts_with(b"--file=")) {
+            return Err(ValueError::AttachedFile);
         }
+        Ok(())
+    }
+
+    /// Opens the source. Done first, so that a wrong path is reported before anything happens.
+    pub(crate) fn open(&self) -> Result<OpenValue, ValueError> {
+        if let Some(path) = &self.file {
+            let what = path.display().to_string();
+            return match File::open(path) {
+                Ok(file) => Ok(OpenValue { what, reader: Box::new(file) }),
+                Err(source) => Err(ValueError::Read { what, source }),
+            };
+        }
+        let value = self.value.clone().unwrap_or_default();
+        if !self.is_escaped {
+            if value == "-" {
+                return Ok(OpenValue { what: "stdin".into(), reader: Box::new(io::stdin()) });
+            }
+            check_unambiguous(&value.to_string_lossy())?;
+        }
+        let reader = Box::new(io::Cursor::new(value.into_encoded_bytes()));
+        Ok(OpenValue { what: "the value".into(), reader })
     }
 }
 
-/// The source of a value for `put`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ValueSource {
-    /// The argument itself; `@@x` stands for `@x`.
-    Text(Vec<u8>),
-    /// `@FILE`.
-    File(PathBuf),
-    /// `-`.
-    Stdin,
+/// Refuses text that its writer may mean as `@FILE`, or as an escaped `@`.
+fn check_unambiguous(text: &str) -> Result<(), ValueError> {
+    match text.strip_prefix('@') {
+        Some(rest) if rest.starts_with('@') => Err(ValueError::DoubledAt),
+        Some(path) if Path::new(path).exists() => Err(ValueError::NamesFile { path: path.into() }),
+        _ => Ok(()),
+    }
 }
 
 /// Why a value cannot be used.
 #[derive(Debug, Error)]
 pub(crate) enum ValueError {
     #[error(
-        "'@' needs a file name: write @FILE for a file's content, or @@ for a value that begins with @"
+        "the value '@{path}' is ambiguous, because that file exists: write --file {} for its content, or -- before the value for this text",
+        quoted(.path)
     )]
-    NoFile,
-    #[error("the value is not UTF-8: add --literal, or give it as @FILE or - (stdin)")]
-    NoText,
+    NamesFile { path: String },
     #[error(
-        "cannot read {what} ({source}): check the path and its permissions, or add --literal for a value that begins with @"
+        "a value that begins with @@ is ambiguous: write -- before the value, and it is stored with each @ that it has"
     )]
+    DoubledAt,
+    #[error(
+        "--file=FILE is ambiguous: write --file FILE for the content of a file, or -- before the value for this text"
+    )]
+    AttachedFile,
+    #[error("cannot read {what} ({source}): check the path and its permissions")]
     Read { what: String, source: io::Error },
     #[error(
         "{what} is larger than bucket '{bucket}' allows, {} ({limit} bytes): store less, or raise the limit with `dyn bucket set {bucket} value_bytes_max=BYTES`",
         bytes(*.limit)
     )]
     TooLarge { what: String, bucket: String, limit: u64 },
-}
-
-impl ValueSource {
-    pub(crate) fn parse(text: &str) -> Result<ValueSource, ValueError> {
-        match text.strip_prefix('@') {
-            _ if text == "-" => Ok(ValueSource::Stdin),
-            None => Ok(ValueSource::Text(text.into())),
-            Some("") => Err(ValueError::NoFile),
-            Some(literal) if literal.starts_with('@') => Ok(ValueSource::Text(literal.into())),
-            Some(path) => Ok(ValueSource::File(path.into())),
-        }
-    }
-
-    /// Opens the source. Done first, so that a wrong path is reported before anything happens.
-    pub(crate) fn open(self) -> Result<OpenValue, ValueError> {
-        Ok(match self {
-            ValueSource::Text(text) => {
-                OpenValue { what: "the value".into(), reader: Box::new(io::Cursor::new(text)) }
-            }
-            ValueSource::Stdin => OpenValue { what: "stdin".into(), reader: Box::new(io::stdin()) },
-            ValueSource::File(path) => {
-                let what = path.display().to_string();
-                match File::open(&path) {
-                    Ok(file) => OpenValue { what, reader: Box::new(file) },
-                    Err(source) => return Err(ValueError::Read { what, source }),
-                }
-            }
-        })
-    }
 }
 
 /// The argument of `--context`. The context of a large map is too long for a command line, so
@@ -130,29 +131,21 @@ impl OpenValue {
 mod tests {
     use super::*;
 
+    fn text(text: &str) -> ValueArgument {
+        ValueArgument { value: Some(text.into()), file: None, is_escaped: false }
+    }
+
     #[test]
-    fn first_character_selects_the_source() {
-        let text = |text: &str| ValueSource::Text(text.into());
-        for (argument, expected) in [
-            ("2 apples", text("2 apples")),
-            ("", text("")),
-            ("a@b", text("a@b")),
-            ("@@handle", text("@handle")),
-            ("@@", text("@")),
-            ("-", ValueSource::Stdin),
-            ("--", text("--")),
-            ("@cart.json", ValueSource::File("cart.json".into())),
-            ("@-", ValueSource::File("-".into())),
-        ] {
-            assert_eq!(ValueSource::parse(argument).unwrap(), expected, "{argument}");
+    fn text_is_stored_as_it_is() {
+        let long = format!("@bob {}", "x".repeat(5000));
+        for value in ["2 apples", "", "a@b", "@", "@no-such-file", &long] {
+            assert_eq!(text(value).open().unwrap().read("b", 9999).unwrap(), value.as_bytes());
         }
-        assert!(matches!(ValueSource::parse("@"), Err(ValueError::NoFile)));
     }
 
     #[test]
     fn limit_is_exact() {
-        let read =
-            |text: &str, limit| ValueSource::Text(text.into()).open().unwrap().read("b", limit);
+        let read = |value: &str, limit| text(value).open().unwrap().read("b", limit);
         assert_eq!(read("abc", 3).unwrap(), b"abc");
         assert_eq!(read("", 0).unwrap(), b"");
         let error = read("abcd", 3).unwrap_err();
@@ -166,7 +159,8 @@ mod tests {
     fn missing_file_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cart.json");
-        let open = || ValueSource::File(path.clone()).open();
+        let argument = ValueArgument { value: None, file: Some(path.clone()), is_escaped: false };
+        let open = || argument.open();
         let Err(error) = open() else { panic!("opened a file that is not there") };
         assert!(error.to_string().contains("cart.json"), "{error}");
         std::fs::write(&path, [0xff, 0]).unwrap();

@@ -129,6 +129,14 @@ struct Change {
 }
 
 impl Map {
+    /// The value of an assignment.
+    pub(crate) fn value_mut(&mut self) -> Option<&mut ValueArgument> {
+        match &mut self.command {
+            MapCommand::Assign { value, .. } => Some(value),
+            _ => None,
+        }
+    }
+
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         match self.command {
             MapCommand::Get(get) => get.run(),

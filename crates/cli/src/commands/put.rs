@@ -28,7 +28,7 @@ pub(crate) struct Put {
     /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
     key: String,
     #[command(flatten)]
-    value: ValueArgument,
+    pub(crate) value: ValueArgument,
     /// Replace exactly what this context covers; `get --json` and `put --json` print it. @FILE
     /// reads it from a file
     #[arg(long, value_name = "TOKEN", value_parser = context_text, conflicts_with = "blind")]

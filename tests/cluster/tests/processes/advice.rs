@@ -105,7 +105,7 @@ fn limits_of_a_node_are_raised() {
     assert!(help(&fleet, "memory").contains("--memory-bytes"));
     fleet.kill(2);
     fs::write(fleet.path("value"), vec![7; 100_000]).unwrap();
-    sh(&fleet, "for n in $(seq 30); do dyn put b/$n @value; done");
+    sh(&fleet, "for n in $(seq 30); do dyn put b/$n --file value; done");
     for code in ["hints_full", "hints_refused"] {
         assert!(help(&fleet, code).contains("hint_bytes_max"));
     }

@@ -102,7 +102,7 @@ fn values_survive_a_restart_of_the_cluster() {
 
     let bytes: Vec<u8> = (0..=255).collect();
     std::fs::write(home.path("in"), &bytes).unwrap();
-    home.run(&["put", "b/bytes", &format!("@{}", home.path("in").display())]).ok();
+    home.run(&["put", "b/bytes", "--file", home.path("in").to_str().unwrap()]).ok();
     assert_eq!(home.run(&["get", "b/bytes"]).stdout, bytes);
     home.run(&["get", "b/bytes", "-o", home.path("out").to_str().unwrap()]).ok();
     assert_eq!(std::fs::read(home.path("out")).unwrap(), bytes);
@@ -195,8 +195,8 @@ fn bad_input_is_explained_in_one_line() {
     home.run(&["put", "b/k", "v", "-w", "4"]).fails(2, "above n = 3");
     home.run(&["put", &format!("b/{}", "k".repeat(1025)), "v"]).fails(3, "the limit");
     std::fs::write(home.path("large"), vec![0; 1024 * 1024 + 1]).unwrap();
-    home.run(&["put", "b/k", &format!("@{}", home.path("large").display())]).fails(3, "limit");
-    home.run(&["put", "b/k", "@/no/such/file"]).fails(2, "/no/such/file");
+    home.run(&["put", "b/k", "--file", home.path("large").to_str().unwrap()]).fails(3, "limit");
+    home.run(&["put", "b/k", "--file", "/no/such/file"]).fails(2, "/no/such/file");
     home.run(&["bucket", "set", "b", "q=1"]).fails(2, "no bucket property 'q'");
     home.run(&["bucket", "set", "b", "w=4"]).fails(2, "w = 4 is above n = 3");
     home.run(&["bucket", "set", "b", "conflict=maybe"]).fails(2, "siblings or lww");

@@ -61,11 +61,8 @@ fn files_keys_and_values_stay_what_they_are() {
             "f\n600\n",
         ),
         ("DYN_CLUSTER=none dyn --cluster admin.toml get b/k", "v"),
-        (
-            "for v in - @f @@ --json; do dyn put --literal -- b/k $v; dyn get b/k; done",
-            "-@f@@--json",
-        ),
-        ("dyn map assign --literal -- b/m f @f; dyn get b/m b/k", "b/m\tf\t@f\nb/k\t--json\n"),
+        ("for v in - @f @@ --json; do dyn put -- b/k $v; dyn get b/k; done", "-@f@@--json"),
+        ("dyn map assign -- b/m f @f; dyn get b/m b/k", "b/m\tf\t@f\nb/k\t--json\n"),
         (
             "dyn map add b/s old --ttl 1h; dyn map add b/s new --ttl none; dyn map get b/s 2>&1",
             "new\nold\n",
@@ -80,6 +77,30 @@ fn files_keys_and_values_stay_what_they_are() {
     ];
     for (script, expected) in cases {
         assert_eq!(sh(&fleet, script), expected, "{script}");
+    }
+}
+
+#[test]
+fn text_names_no_file() {
+    let fleet = Fleet::start();
+    sh(&fleet, "printf secret > private");
+    let commands = [("put b/k", "get b/k"), ("map assign b/m f", "map get b/m | cut -f 2")];
+    for (write, read) in commands {
+        let stored = |value: &str| {
+            let script = format!("printf input | dyn {write} {value}; dyn {read}");
+            sh(&fleet, &script).trim_end().to_owned()
+        };
+        for text in ["@private", "-", "@@private", "--file=private", "--"] {
+            assert_eq!(stored(&format!("-- {text}")), text);
+        }
+        assert_eq!(stored("-"), "input");
+        assert_eq!(stored("- --"), "input");
+        assert_eq!(stored("--file private"), "secret");
+        assert_eq!(stored("@alice"), "@alice");
+        for text in ["@private", "@@private", "--file=private"] {
+            let told = sh(&fleet, &format!("dyn {write} {text} 2>&1 || echo $?; dyn {read}"));
+            assert!(told.contains("ambiguous") && told.contains("\n2\n@alice"), "{told}");
+        }
     }
 }
 

@@ -58,7 +58,7 @@ impl Text {
             (None, [0, 1..=255, 0, 1..=255, ..]) => UTF_16BE,
             (None, _) if is_binary(&start) => {
                 return Err(invalid(
-                    "it is not text: import CSV, TSV or JSON, name its encoding with --encoding, or store it as one value with `dyn put BUCKET/KEY @FILE`",
+                    "it is not text: import CSV, TSV or JSON, name its encoding with --encoding, or store it as one value with `dyn put BUCKET/KEY --file FILE`",
                 ));
             }
             (None, _) => UTF_8,

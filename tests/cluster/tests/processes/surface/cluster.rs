@@ -62,7 +62,7 @@ fn use_keys(shell: &mut Shell) {
     shell.write("read.ndjson", &read.to_string());
     assert_eq!(shell.json("import | read.ndjson")["unchanged"], 1);
     std::fs::write(shell.dir.path().join("binary"), [0xff]).unwrap();
-    shell.json("put | b/ff @binary -w 3 --key-hex");
+    shell.json("put | b/ff --file binary -w 3 --key-hex");
     shell.json("get | b/ff --key-hex");
     shell.json("put | b/k w -w 3 --blind");
     assert_eq!(shell.run("get b/k").code, Some(4));
