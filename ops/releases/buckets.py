@@ -95,8 +95,8 @@ class Command:
         try:
             self.cluster.run(f"put b/{key} {value} --ttl {ttl_ms}ms {condition}", self.dyn)
         except RuntimeError as error:
-            # Other refusals have the same exit code. If a leader stops before it has refused
-            # the write, the outcome is unknown, and the next read checks it.
+            # Older releases give other refusals the same exit code. If a leader stops before it
+            # has refused the write, the outcome is unknown, and the next read checks it.
             if "has changed" not in str(error):
                 raise
             return False

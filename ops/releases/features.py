@@ -27,7 +27,7 @@ def check_data(cluster: Cluster, dyn: Path) -> None:
     cluster.run("put sessions/once v --if-absent", dyn)
     cluster.run("map increment carts/alice milk 2", dyn)
     cluster.run("bucket empty nothing --confirm nothing", dyn)
-    cluster.run("put sessions/once w --if-absent", dyn, (3,))
+    cluster.run("put sessions/once w --if-absent", dyn, (8,))
     cluster.run("map increment carts/alice milk 3", dyn)
     expect("the cart", cluster.run("map get carts/alice", dyn), "milk\t5\n")
     expect("the ttl", "ttl_ms" in cluster.get("sessions/once", dyn)["siblings"][0], wanted=True)

@@ -145,6 +145,7 @@ pub(crate) fn request_exit(error: &Error) -> Exit {
         Error::Unknown { .. } => Exit::Unknown,
         Error::Connect { .. } | Error::Certificate { .. } | Error::Protocol { .. } => Exit::Connect,
         Error::NotDone { code: FailureCode::Invalid | FailureCode::Context, .. } => Exit::Usage,
+        Error::NotDone { code: FailureCode::Condition, .. } => Exit::Condition,
         // Errors that this version does not know are refusals, too.
         _ => Exit::Refused,
     }
@@ -160,6 +161,8 @@ mod tests {
         let table = [
             (not_done(FailureCode::Invalid), Exit::Usage),
             (not_done(FailureCode::Context), Exit::Usage),
+            (not_done(FailureCode::Condition), Exit::Condition),
+            (not_done(FailureCode::Quota), Exit::Refused),
             (not_done(FailureCode::TooLarge), Exit::Refused),
             (not_done(FailureCode::SiblingLimit), Exit::Refused),
             (not_done(FailureCode::Forbidden), Exit::Refused),

@@ -20,6 +20,8 @@ pub(crate) enum Exit {
     Connect = 6,
     /// `dyn diag` has found problems.
     Problems = 7,
+    /// The condition of a write does not hold; certainly nothing was done.
+    Condition = 8,
     /// Stopped by Ctrl-C. Shells expect this number.
     Interrupted = 130,
 }
@@ -35,6 +37,7 @@ Exit codes:
   5    unknown: perhaps done, or the answer is incomplete
   6    no connection to the cluster
   7    the cluster has problems (diag)
+  8    the condition of --if-absent or --if-tag does not hold; nothing was done
   130  interrupted
 
 Environment:
@@ -54,7 +57,18 @@ mod tests {
 
     #[test]
     fn codes_keep_their_numbers() {
-        let all = [Ok, NotFound, Usage, Refused, Siblings, Unknown, Connect, Problems, Interrupted];
-        assert_eq!(all.map(|exit| exit as u8), [0, 1, 2, 3, 4, 5, 6, 7, 130]);
+        let all = [
+            Ok,
+            NotFound,
+            Usage,
+            Refused,
+            Siblings,
+            Unknown,
+            Connect,
+            Problems,
+            Condition,
+            Interrupted,
+        ];
+        assert_eq!(all.map(|exit| exit as u8), [0, 1, 2, 3, 4, 5, 6, 7, 8, 130]);
     }
 }

@@ -8,6 +8,7 @@ use dynkv_client::{Fetched, Sibling, Stored};
 use serde_json::{Map, Value, json};
 
 use crate::address::Address;
+use crate::error::CliError;
 
 pub(crate) use dynkv_http::json::{add_value, bucket, bucket_with_ttl, fields, merged, of_key};
 
@@ -91,6 +92,15 @@ fn exported_sibling(
         object.insert("meta".into(), json!(meta));
     }
     Value::Object(object)
+}
+
+/// The output of `--json` for a failure, with its key if that is known.
+pub(crate) fn failure(address: Option<&Address>, error: &CliError) -> Value {
+    let line = json!({"error": error.to_string(), "exit_code": error.exit() as u8});
+    match address {
+        Some(Address { bucket, key }) => of_key(bucket, key, line),
+        None => line,
+    }
 }
 
 /// The output of `put --json` and `delete --json`.

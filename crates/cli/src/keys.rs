@@ -77,11 +77,7 @@ impl Outcome {
     fn failed(address: Option<&Address>, error: &CliError, as_json: bool) -> Outcome {
         let mut outcome = Outcome::note(error.exit(), error.to_string());
         if as_json {
-            let mut line = json!({"error": error.to_string(), "exit_code": error.exit() as u8});
-            if let Some(Address { bucket, key }) = address {
-                line = json::of_key(bucket, key, line);
-            }
-            outcome.lines = format!("{line}\n");
+            outcome.lines = format!("{}\n", json::failure(address, error));
         }
         outcome
     }

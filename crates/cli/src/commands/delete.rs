@@ -1,12 +1,12 @@
 //! `dyn delete`
 
 use clap::Args;
-use dynkv_client::Context;
 use dynkv_client::proto::Digest;
 use dynkv_client::typed::parse_tag;
+use dynkv_client::{Context, Trace};
 
 use crate::address::Address;
-use crate::commands::put::{note_duplicate, replace};
+use crate::commands::put::{note_duplicate, print_failure, replace};
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -33,14 +33,14 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "TOKEN", value_parser = context_text)]
     context: Option<String>,
     /// Delete only if the key is unchanged since the `get --json` that printed this tag; otherwise
-    /// the exit code is 3
+    /// the exit code is 8
     #[arg(long, value_name = "TAG", value_parser = parse_tag)]
     if_tag: Option<Digest>,
     #[command(flatten)]
     read_quorum: ReadQuorum,
     #[command(flatten)]
     quorum: WriteQuorum,
-    /// Print the result as JSON
+    /// Print the result as JSON, or else {"error": ..., "exit_code": ...}
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -62,6 +62,10 @@ impl Delete {
             return block_on(self.keys.preview(self.json));
         }
         let Some(address) = only else { return block_on(self.run_many()) };
+        self.run_one(&address, trace).inspect_err(|error| print_failure(&address, error, self.json))
+    }
+
+    fn run_one(&self, address: &Address, trace: Option<Trace>) -> Result<Exit, CliError> {
         let given: Option<Context> = self.context.as_deref().map(str::parse).transpose()?;
         let ended = block_on(async {
             let client = self.connection.client().await?;
@@ -76,17 +80,17 @@ impl Delete {
             let failed = CliError::of(format!("delete {address}"));
             let (stored, deleted) = match given {
                 Some(context) => (delete.context(&context).await.map_err(failed)?, None),
-                None => replace(delete.replacing(), self.read_quorum, "delete", &address).await?,
+                None => replace(delete.replacing(), self.read_quorum, "delete", address).await?,
             };
 
             if deleted.is_some_and(|deleted| deleted > 1) {
                 output::note(format_args!("{address}: deleted {} siblings", deleted.unwrap_or(0)));
             }
             if stored.possible_duplicate {
-                note_duplicate(&address);
+                note_duplicate(address);
             }
             if self.json {
-                let stored = json::stored(&address, &stored, deleted);
+                let stored = json::stored(address, &stored, deleted);
                 output::json(&trace::add(stored, trace.as_ref()))?;
             } else {
                 let (nodes, disks) = (text::count(stored.replicas.into(), "node"), stored.durable);

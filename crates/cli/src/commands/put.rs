@@ -21,7 +21,7 @@ use crate::{json, output, text};
 /// exactly what the context covers, with --blind it replaces nothing.
 ///
 /// If the condition of --if-absent or --if-tag does not hold, nothing is written, and the exit code
-/// is 3. If several such puts race, only one succeeds, as long as the nodes agree about which nodes
+/// is 8. If several such puts race, only one succeeds, as long as the nodes agree about which nodes
 /// are up.
 #[derive(Debug, Args)]
 pub(crate) struct Put {
@@ -59,7 +59,7 @@ pub(crate) struct Put {
     /// The key is written in hexadecimal
     #[arg(long)]
     key_hex: bool,
-    /// Print what was stored as JSON
+    /// Print what was stored as JSON, or else {"error": ..., "exit_code": ...}
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -71,6 +71,10 @@ pub(crate) struct Put {
 impl Put {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         let address = Address::parse(&self.key, self.key_hex)?;
+        self.write(&address).inspect_err(|error| print_failure(&address, error, self.json))
+    }
+
+    fn write(&self, address: &Address) -> Result<Exit, CliError> {
         let given: Option<Context> = self.context.as_deref().map(str::parse).transpose()?;
         let source = self.value.open()?;
         let trace = self.trace.start();
@@ -92,7 +96,7 @@ impl Put {
             if let Some(trace) = &trace {
                 put = put.trace(trace);
             }
-            for (name, value) in self.meta {
+            for (name, value) in &self.meta {
                 put = put.meta(name, value);
             }
             let put = with_quorum!(put, self.quorum);
@@ -101,7 +105,7 @@ impl Put {
                 (put.await.map_err(CliError::of(format!("put {address}")))?, None)
             } else {
                 check_may_read_anew(client.view().buckets(), &address.bucket)?;
-                replace(put.replacing(), self.read_quorum, "put", &address).await?
+                replace(put.replacing(), self.read_quorum, "put", address).await?
             };
 
             if replaced.is_some_and(|replaced| replaced > 1) {
@@ -111,11 +115,11 @@ impl Put {
                 ));
             }
             if stored.possible_duplicate {
-                note_duplicate(&address);
+                note_duplicate(address);
             }
             if self.json {
                 let tag = serde_json::json!({"tag": stored.tag().to_string()});
-                let stored = json::merged(json::stored(&address, &stored, replaced), tag);
+                let stored = json::merged(json::stored(address, &stored, replaced), tag);
                 output::json(&trace::add(stored, trace.as_ref()))?;
             } else {
                 let (nodes, disks) = (text::count(stored.replicas.into(), "node"), stored.durable);
@@ -169,6 +173,14 @@ pub(crate) async fn replace(
             }
         })?;
     Ok((replaced.stored, Some(replaced.values)))
+}
+
+/// Prints the error of a write as its result, if that is JSON. Stderr gets the message in any case.
+pub(crate) fn print_failure(address: &Address, error: &CliError, as_json: bool) {
+    if as_json {
+        // A closed stdout must not replace the exit code of the write.
+        let _ = output::json(&json::failure(Some(address), error));
+    }
 }
 
 pub(crate) fn note_duplicate(address: &Address) {

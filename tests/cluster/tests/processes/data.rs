@@ -31,14 +31,14 @@ fn commands_know_expiry_conditions_and_maps() {
     assert!(run("bucket list").ok().ends_with("90m\n"));
     assert!(run("cluster history").ok().contains("bucket s: ttl=90m"));
     run("put s/k v --if-absent").ok();
-    run("put s/k w --if-absent").fails(3, "s/k");
+    run("put s/k w --if-absent").fails(8, "s/k");
     assert!(run("get s/k").stderr.contains("s/k expires in 1h "));
     assert!(run("ring locate s/k --versions").ok().contains(" until 20"));
     let tag = |value: &Value| value["tag"].as_str().unwrap().to_owned();
     let first = tag(&report(&fleet, "get s/k"));
     let second = tag(&report(&fleet, &format!("put s/k w --ttl none --if-tag {first}")));
     assert_eq!(run("get s/k").stderr, "");
-    run(&format!("delete s/k --if-tag {first}")).fails(3, "s/k");
+    run(&format!("delete s/k --if-tag {first}")).fails(8, "s/k");
     run(&format!("delete s/k --if-tag {second}")).ok();
     run("put s/k late --blind").ok();
     assert!(run("get s/k").stderr.contains("was also deleted"));

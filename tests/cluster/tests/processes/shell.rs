@@ -4,6 +4,7 @@ use std::fs;
 
 use clap::Command;
 use dynkv_tests::process::{self, command};
+use serde_json::Value;
 
 use crate::DYN;
 use crate::documents::check_examples;
@@ -177,6 +178,36 @@ fn address_in_place_of_a_bare_key_is_refused() {
     }
     run(&fleet, "ls b --after k").fails(2, "write b/KEY");
     assert_eq!(sh(&fleet, "dyn ls b --ordered"), "b/b/k\nb/k\n");
+}
+
+#[test]
+fn lost_race_differs_from_an_outage() {
+    let mut fleet = Fleet::start();
+    let check = |fleet: &Fleet, line: &str, code: i32| {
+        run(fleet, line).fails(code, "b/k");
+        let ran = run(fleet, &format!("{line} --json"));
+        let told: Value = serde_json::from_slice(&ran.stdout).unwrap();
+        assert!(ran.code == Some(code) && ran.stderr.contains("b/k"), "{ran:?}");
+        assert!(told["exit_code"] == code && told["key"] == "k", "{told}");
+        assert!(told["error"].as_str().unwrap().contains("b/k"), "{told}");
+    };
+    let first: Value = serde_json::from_str(&sh(&fleet, "dyn put b/k 1 --json")).unwrap();
+    let tag = first["tag"].as_str().unwrap();
+    sh(&fleet, "dyn put b/k 2");
+    let writes = [
+        "put b/k 3 --if-absent".to_owned(),
+        format!("put b/k 3 --if-tag {tag}"),
+        format!("delete b/k --if-tag {tag}"),
+    ];
+    for write in &writes {
+        check(&fleet, write, 8);
+    }
+    fleet.kill(0);
+    fleet.kill(1);
+    until("n3 is alone", || run(&fleet, "get b/k --timeout 1s").code == Some(3));
+    for write in &writes {
+        check(&fleet, &format!("{write} --timeout 2s"), 3);
+    }
 }
 
 #[test]

@@ -40,7 +40,7 @@ pub(crate) fn check_commands(fleet: &Fleet, fault: &str, mut earlier: Process) {
     // Each node is the first replica of some of these keys.
     for key in ["a", "b", "c", "d", "e", "f"] {
         run(&format!("put @/{key} first --if-absent")).ok();
-        assert_eq!(run(&format!("put @/{key} second --if-absent")).code, Some(3));
+        assert_eq!(run(&format!("put @/{key} second --if-absent")).code, Some(8));
         prints(&format!("counter add @-views/{key} 2"), "2");
         earlier.wait_for(&format!("put\t{key}\tfirst"));
     }

@@ -42,6 +42,7 @@ pub(super) fn run(home: &Path, step: &Value) -> Value {
         (_, Some(1)) => json!({"error": "absent"}),
         (_, Some(2)) => json!({"error": "invalid"}),
         (_, Some(3)) => json!({"error": "refused"}),
+        (_, Some(8)) => json!({"error": "condition"}),
         _ => json!({"error": ran.stderr}),
     }
 }

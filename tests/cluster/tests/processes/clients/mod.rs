@@ -134,7 +134,8 @@ fn show(answer: &Value) -> String {
     } else {
         // The exit codes of `dyn` distinguish no more than this.
         return match answer["error"].as_str().unwrap_or("done") {
-            "condition" | "condition_failed" | "overflow" => "refused".into(),
+            "condition_failed" => "condition".into(),
+            "overflow" => "refused".into(),
             "context" | "context_required" => "invalid".into(),
             other => other.into(),
         };

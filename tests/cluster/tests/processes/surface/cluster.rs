@@ -53,6 +53,7 @@ fn use_keys(shell: &mut Shell) {
     shell.json("bucket list");
     shell.exits(1, "get | b/k");
     shell.exits(2, "put | b/k v --context wrong");
+    shell.exits(1, "delete | b/never");
     shell.json("put | b/k v -w 3 --meta by=me --content-type text/plain");
     shell.json("get | b/k");
     shell.write("keys.ndjson", r#"{"key": "i", "value": "v"}"#);
