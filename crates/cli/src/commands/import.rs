@@ -62,11 +62,12 @@ struct Checked {
 /// output of `dyn export --from` instead.
 ///
 /// The entries of an export never replace newer data: a key that was changed or deleted after the
-/// export stays as it is, and older versions are replaced. An entry without times is a new value,
-/// replaces what the key holds, and gets the lifetime of a new put. Buckets that were never set get
-/// the properties that they had when they were exported. An admin can import exported keys that
-/// exceed the limits of their bucket. Exported values expire when they would have, and those that
-/// have expired are left out.
+/// export stays as it is, and older versions are replaced. If it is unknown which is newer, the key
+/// stays, and the exit code is 5. An entry without times is a new value, replaces what the key
+/// holds, and gets the lifetime of a new put. Buckets that were never set get the properties that
+/// they had when they were exported. An admin can import exported keys that exceed the limits of
+/// their bucket. Exported values expire when they would have, and those that have expired are left
+/// out.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     /// A file, which may be compressed with gzip; - for standard input; or a folder
@@ -149,6 +150,7 @@ impl Import {
                 room: is_export.then_some(&room),
                 timeout: self.connection.timeout().unwrap_or(TIMEOUT),
                 replace_newer: self.replace_newer,
+                is_origin,
                 missing_is_deleted: is_origin && !self.replace_newer && !self.restore_missing,
                 export_ms: header.map_or(0, Header::data_ms),
                 started,
@@ -277,7 +279,7 @@ impl Import {
                     || entry.has_increments()
                         && !awaited.is_empty()
                         && !awaited.is_disjoint(&homes(writer.client, &entry.address).await);
-                if skip { Ok(None) } else { writer.read_back(entry).await.map(Some) }
+                if skip { Ok(None) } else { writer.read_back(entry).await }
             }
         };
         let report = |processed: Processed<Result<Option<bool>, Error>>| {
@@ -318,6 +320,7 @@ impl Import {
                 "unchanged": tally.unchanged,
                 "newer": tally.newer,
                 "missing": tally.missing,
+                "in_doubt": tally.in_doubt,
                 "expired": tally.expired,
                 "refused": tally.refused,
                 "waiting": tally.waiting,
@@ -341,6 +344,7 @@ impl Import {
             );
             for (number, what) in [
                 (tally.newer, "changed or deleted since the export"),
+                (tally.in_doubt, "in doubt"),
                 (tally.expired, "expired"),
                 (tally.siblings_replaced, "siblings replaced"),
                 (tally.siblings_expired, "siblings expired"),
@@ -363,6 +367,12 @@ impl Import {
                 "{} with increments not imported: without an answer from {}, they could count twice. When `dyn diag` finds nothing wrong there, import these lines again: see \"While a member is down\" in docs/export.md",
                 text::count(tally.waiting, "key"),
                 text::join(&tally.awaited)
+            ));
+        }
+        if tally.in_doubt > 0 {
+            output::note(format_args!(
+                "{} not imported: it is unknown whether a client or an earlier import has made the last change here. If the file should win, repeat with --replace-newer",
+                text::count(tally.in_doubt, "key")
             ));
         }
         tally.advice().into_iter().for_each(output::note);

@@ -14,6 +14,7 @@ pub(crate) mod room;
 pub(crate) mod rows;
 pub(crate) mod rule;
 pub(crate) mod source;
+pub(crate) mod stamp;
 pub(crate) mod tally;
 pub(crate) mod write;
 
@@ -149,6 +150,11 @@ impl Entry {
     /// Whether it comes from a cluster, and is no new value.
     pub(crate) fn is_exported(&self) -> bool {
         self.versions.iter().all(|version| version.time_ms.is_some())
+    }
+
+    /// When its latest exported version was written. `None` if all versions are new values.
+    pub(crate) fn written_ms(&self) -> Option<u64> {
+        self.versions.iter().filter_map(|version| version.time_ms).max()
     }
 
     /// Whether the lifetime of its map must rank like that of a bucket with `one_life`.

@@ -7,7 +7,7 @@ use dynkv_client::Fetched;
 use dynkv_client::proto::{Actor, ChangeId, ContextToken, Element, Field, Lifetime, parse_dot};
 use dynkv_client::vclock::{CausalContext, Dot};
 
-use super::{Entry, Version};
+use super::{Entry, Version, stamp};
 
 /// The decision about an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +16,8 @@ pub(crate) enum Decision {
     Unchanged,
     /// The key was changed or deleted after the entry was exported.
     Newer,
+    /// The key was written after the entry: by a client, or by the import of an older export.
+    InDoubt,
     /// The key holds all versions of the entry, but has missed a touch until this time.
     Touch(u64),
     /// Write all versions of the entry, in place of those that the key holds.
@@ -38,6 +40,8 @@ pub(crate) struct Known<'a> {
     seen: CausalContext<Actor>,
     /// The time of the latest version, which may be a deletion.
     time_ms: u64,
+    /// The exported time of its values, if only imports have written them: see [`stamp`].
+    imported_ms: Option<u64>,
     concurrent_delete: bool,
     /// Whether it is a map whose lifetime a client has set, and may have shortened.
     has_own_lifetime: bool,
@@ -85,6 +89,7 @@ impl<'a> Known<'a> {
             siblings,
             seen,
             time_ms,
+            imported_ms: imported_ms(fetched, time_ms),
             concurrent_delete: fetched.concurrent_delete,
             has_own_lifetime: fetched.has_own_lifetime,
             ttl_ms,
@@ -162,6 +167,15 @@ impl<'a> Known<'a> {
     }
 }
 
+/// The latest exported time of the values of a key whose latest change was at `changed_ms`. `None`
+/// if a client may have written one of them, or has deleted another one.
+fn imported_ms(fetched: &Fetched, changed_ms: u64) -> Option<u64> {
+    let stamps = fetched.siblings.iter().map(|sibling| stamp::time_ms(sibling.put_id));
+    let latest_ms = stamps.collect::<Option<Vec<u64>>>()?.into_iter().max()?;
+    let is_last_change = fetched.siblings.iter().any(|it| it.time.wall_ms() >= changed_ms);
+    is_last_change.then_some(latest_ms)
+}
+
 impl Version {
     /// Its lifetime in a bucket with this ttl, if that counts from the import.
     pub(crate) fn ttl_ms(&self, of_bucket: Option<u64>) -> Option<u64> {
@@ -194,23 +208,21 @@ impl Version {
     }
 }
 
-/// Whether an import of `entry` that began `elapsed` ago is complete: the key has its versions,
-/// or newer ones. A version with a shorter ttl may be gone again.
+/// Whether an import of `entry` that began `elapsed` ago is complete: the key has its versions. A
+/// version with a shorter ttl may be gone again.
 pub(crate) fn holds(entry: &Entry, known: &Known<'_>, elapsed: Duration) -> bool {
     let may_be_gone = |version: &Version| {
         version.ttl_ms(known.ttl_ms).is_some_and(|ms| Duration::from_millis(ms) <= elapsed)
     };
     known.missing(entry, Expiry::OrLater).into_iter().all(may_be_gone)
-        || decide(entry, known, false) == Decision::Newer
 }
 
 /// Decides what to do with `entry`. With `replace_newer`, the key gets the versions of the entry
 /// whatever has happened since.
 pub(crate) fn decide(entry: &Entry, known: &Known<'_>, replace_newer: bool) -> Decision {
     let versions = &entry.versions;
-    let exported_at = versions.iter().map(|version| version.time_ms).max().flatten();
     let missing = known.missing(entry, if replace_newer { Expiry::Same } else { Expiry::OrLater });
-    let Some(exported_at) = exported_at.filter(|_| !replace_newer) else {
+    let Some(exported_at) = entry.written_ms().filter(|_| !replace_newer) else {
         // A new value replaces all others, and its ttl counts from now.
         let is_all = missing.is_empty()
             && known.has_only(entry)
@@ -218,23 +230,36 @@ pub(crate) fn decide(entry: &Entry, known: &Known<'_>, replace_newer: bool) -> D
         let has_ttl = versions.iter().any(|version| version.ttl_ms(known.ttl_ms).is_some());
         return if is_all && !has_ttl { Decision::Unchanged } else { Decision::Write };
     };
-    if missing.is_empty() {
+    let is_seen = versions.iter().all(|version| known.has_seen(&version.dot));
+    // Also if the values are equal, so that no export of a time in between replaces them.
+    if !is_seen && known.imported_ms.is_some_and(|imported_ms| imported_ms < exported_at) {
+        return Decision::Write;
+    }
+    // A further sibling or field may be from an older export, unless the entry is from this key.
+    if missing.is_empty() && (is_seen || known.has_only(entry)) {
         return Decision::Unchanged;
     }
     if let Some(until_ms) = known.missed_touch(entry, &missing) {
         return Decision::Touch(until_ms);
     }
-    if missing.iter().all(|version| known.has_seen(&version.dot)) {
+    if !missing.is_empty() && missing.iter().all(|version| known.has_seen(&version.dot)) {
         return Decision::Newer;
     }
     // An import that was interrupted between two siblings leaves a part of the entry, which has
-    // a later time than the entry. A map is written at once.
+    // a later time than the entry. A map is written at once. A write that has resolved the siblings
+    // to one of their values only looks like such a part.
+    let is_same_write = known.imported_ms == Some(exported_at)
+        || versions.iter().any(|version| known.has_seen(&version.dot));
     let is_exported = |held: &Held<'_>| {
         versions.iter().any(|version| version.is(held, known.ttl_ms, Expiry::OrLater))
     };
     let is_part =
         !known.siblings.is_empty() && !entry.is_map() && known.siblings.iter().all(is_exported);
-    if !is_part && known.time_ms >= exported_at { Decision::Newer } else { Decision::Write }
+    if is_part && is_same_write || known.time_ms < exported_at {
+        return Decision::Write;
+    }
+    let is_later_export = known.imported_ms.is_some_and(|ms| ms > exported_at.max(known.export_ms));
+    if is_later_export { Decision::Newer } else { Decision::InDoubt }
 }
 
 #[cfg(test)]
@@ -263,30 +288,36 @@ mod tests {
         Dot::new(Actor(actor.as_bytes()[0].into(), 0), 1)
     }
 
+    static NO_META: BTreeMap<String, String> = BTreeMap::new();
+
     /// The key holds the values `held`, has seen the versions `seen`, and was changed at `time_ms`.
-    fn check(exported: &str, held: &str, seen: &str, time_ms: u64, expected: Decision) {
-        let meta = BTreeMap::new();
+    fn known<'a>(held: &'a str, seen: &str, time_ms: u64) -> Known<'a> {
         let siblings = held.split_whitespace().map(|value| Held {
             dot: None,
             value: value.as_bytes(),
             content_type: "",
-            meta: &meta,
+            meta: &NO_META,
             expires_ms: None,
             element: None,
         });
         let seen = seen.split_whitespace().map(dot).collect();
-        let known = Known {
+        Known {
             siblings: siblings.collect(),
             seen,
             time_ms,
+            imported_ms: None,
             concurrent_delete: false,
             has_own_lifetime: false,
             ttl_ms: None,
             export_ms: 0,
-        };
+        }
+    }
+
+    fn check(exported: &str, held: &str, seen: &str, time_ms: u64, expected: Decision) {
+        let known = known(held, seen, time_ms);
         let decision = decide(&entry(exported), &known, false);
         assert_eq!(decision, expected, "{exported} into {held}, seen {time_ms}");
-        if decision == Decision::Newer {
+        if matches!(decision, Decision::Newer | Decision::InDoubt) {
             assert_eq!(decide(&entry(exported), &known, true), Decision::Write);
         }
     }
@@ -306,6 +337,7 @@ mod tests {
             siblings: vec![held],
             seen: [dot("a")].into_iter().collect(),
             time_ms: 20,
+            imported_ms: None,
             concurrent_delete: false,
             has_own_lifetime: true,
             ttl_ms: None,
@@ -326,7 +358,7 @@ mod tests {
 
     #[test]
     fn exported_values_never_replace_newer_ones() {
-        use Decision::{Newer, Unchanged, Write};
+        use Decision::{InDoubt, Newer, Unchanged, Write};
         // Into an empty cluster, and again.
         check("a5", "", "", 0, Write);
         check("a5", "a", "x", 90, Unchanged);
@@ -342,12 +374,38 @@ mod tests {
         check("a5", "c", "a c", 3, Newer);
         // Into another cluster, where the key was changed or deleted before and after the export.
         check("a5", "c", "x", 3, Write);
-        check("a5", "c", "x", 9, Newer);
-        check("a5", "", "x", 9, Newer);
-        // The import was interrupted between two siblings.
-        check("a5 b7", "a", "x", 90, Write);
-        // A sibling was added here since.
-        check("a5", "a c", "x y", 90, Unchanged);
+        check("a5", "c", "x", 9, InDoubt);
+        check("a5", "", "x", 9, InDoubt);
+        // A client may have resolved the siblings.
+        check("a5 b7", "a", "x", 90, InDoubt);
+        // A sibling was added here since. In another cluster, an older export may have had it.
+        check("a5", "a c", "a y", 90, Unchanged);
+        check("a5", "a c", "x y", 90, InDoubt);
+    }
+
+    #[test]
+    fn imported_values_rank_by_their_exported_time() {
+        use Decision::{InDoubt, Newer, Unchanged, Write};
+        // The key was imported at 90, with values of the time 7.
+        for (exported, export_ms, held, seen, expected) in [
+            ("a9", 10, "c", "x", Write),
+            ("a9", 10, "a c", "x y", Write),
+            ("a9", 10, "a", "x", Write),
+            ("a7", 10, "a", "x", Unchanged),
+            // The import was interrupted between two siblings.
+            ("a5 b7", 10, "a", "x", Write),
+            ("a3 b5", 6, "a", "x", Newer),
+            ("a5", 6, "c", "x", Newer),
+            ("a5", 0, "c", "x", Newer),
+            // The later export has the older value.
+            ("a5", 10, "c", "x", InDoubt),
+            // An operator has undone this very write with an older export.
+            ("a9", 10, "c", "a x", Newer),
+        ] {
+            let known = Known { imported_ms: Some(7), export_ms, ..known(held, seen, 90) };
+            let decision = decide(&entry(exported), &known, false);
+            assert_eq!(decision, expected, "{exported} of {export_ms} into {held}");
+        }
     }
 
     #[test]

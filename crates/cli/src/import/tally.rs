@@ -29,6 +29,8 @@ pub(crate) enum Written {
     Unchanged,
     /// The key was changed or deleted after the entry was exported.
     Newer,
+    /// The key was written after the entry, perhaps only by the import of an older export.
+    InDoubt,
     /// The cluster has exported the entry itself, and lacks it now: see [`origin`](super::origin).
     Missing,
     /// All values of the entry have expired.
@@ -60,6 +62,7 @@ pub(crate) struct Tally {
     pub(crate) newer: u64,
     /// Those of `newer` of whose change the cluster has no trace.
     pub(crate) missing: u64,
+    pub(crate) in_doubt: u64,
     pub(crate) expired: u64,
     pub(crate) refused: u64,
     /// Those of `refused` that wait for the members `awaited`. No number of them stops the import.
@@ -110,6 +113,13 @@ impl Tally {
                     Written::Missing => {
                         self.newer += 1;
                         self.missing += 1;
+                    }
+                    Written::InDoubt => {
+                        self.in_doubt += 1;
+                        let key = address?;
+                        return Some(one_line(&format!(
+                            "{place}: not imported: {key} differs here, and may be newer or older"
+                        )));
                     }
                     Written::Expired => self.expired += 1,
                     Written::Waits(nodes) => {
@@ -222,7 +232,7 @@ impl Tally {
 
     /// The exit code of the worst outcome.
     pub(crate) fn exit(&self) -> Exit {
-        if self.unknown > 0 || self.incomplete || !self.different.is_empty() {
+        if self.unknown + self.in_doubt > 0 || self.incomplete || !self.different.is_empty() {
             Exit::Unknown
         } else if self.refused + self.siblings_dropped > 0 {
             Exit::Refused

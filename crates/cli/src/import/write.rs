@@ -10,7 +10,7 @@ use super::restore::restore;
 use super::room::Room;
 use super::rule::{Decision, Known, decide, holds};
 use super::tally::{Imported, LeftOut, Written};
-use super::{Entry, Version};
+use super::{Entry, Version, stamp};
 use crate::address::Address;
 
 /// Writes the entries of one import.
@@ -22,8 +22,10 @@ pub(crate) struct Writer<'a> {
     /// The time limit of each request.
     pub(crate) timeout: Duration,
     pub(crate) replace_newer: bool,
-    /// Whether an exported version that the cluster lacks was deleted: see
+    /// Whether this cluster has written the export, and has lost nothing since: see
     /// [`origin`](super::origin).
+    pub(crate) is_origin: bool,
+    /// Whether an exported version that the cluster lacks was deleted.
     pub(crate) missing_is_deleted: bool,
     /// The time of the exported data, in milliseconds since 1970, or 0.
     pub(crate) export_ms: u64,
@@ -74,7 +76,8 @@ impl Writer<'_> {
                 get.touch(Lifetime::UntilMs(until_ms)).await?;
                 return Ok(Written::Stored { siblings_replaced: 0 });
             }
-            Decision::Newer => return Ok(Written::Newer),
+            Decision::InDoubt if !self.is_origin => return Ok(Written::InDoubt),
+            Decision::Newer | Decision::InDoubt => return Ok(Written::Newer),
             Decision::Write if self.is_deleted_if_missing(&entry) => return Ok(Written::Missing),
             Decision::Write => {}
         }
@@ -136,10 +139,14 @@ impl Writer<'_> {
             context = in_next_life(context, &deleted);
         }
         let all = entry.versions.len();
+        let written_ms = entry.written_ms();
         for (written, version) in entry.versions.into_iter().enumerate() {
             let Version { value, content_type, meta, lifetime, .. } = version;
             // All with the context of the read: they replace what it found, but not each other.
-            let put = client.put(bucket, key.clone(), value).context(&context);
+            let mut put = client.put(bucket, key.clone(), value).context(&context);
+            if let Some(written_ms) = written_ms {
+                put = put.put_id(stamp::put_id(written_ms));
+            }
             let put = meta.into_iter().fold(put, |put, (name, value)| put.meta(name, value));
             let put = put.content_type(content_type).lifetime(lifetime).timeout(timeout);
             put.await.map_err(|error| match written {
@@ -157,15 +164,22 @@ impl Writer<'_> {
         Ok(delete.context(read).timeout(self.timeout).await?.context)
     }
 
-    /// Whether the key holds the entry. Siblings that other clients have written since do not
-    /// matter.
-    pub(crate) async fn read_back(&self, mut entry: Entry) -> Result<bool, Error> {
+    /// Whether the key holds the entry. `None` if an import leaves the entry out.
+    pub(crate) async fn read_back(&self, mut entry: Entry) -> Result<Option<bool>, Error> {
         let Address { bucket, key } = entry.address.clone();
         let current = self.client.get(&bucket, key).timeout(self.timeout).witnessed().await?;
         // After the read, so that a value cannot expire in between.
         self.trim(&mut entry).await?;
         let known = self.known(&bucket, &current);
-        Ok(self.is_deleted_if_missing(&entry) || holds(&entry, &known, self.started.elapsed()))
+        let is_left_out = match decide(&entry, &known, false) {
+            Decision::Newer | Decision::InDoubt => true,
+            Decision::Write => self.is_deleted_if_missing(&entry),
+            Decision::Unchanged | Decision::Touch(_) => false,
+        };
+        if is_left_out || entry.versions.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(holds(&entry, &known, self.started.elapsed())))
     }
 
     fn known<'a>(&self, bucket: &str, current: &'a Fetched) -> Known<'a> {

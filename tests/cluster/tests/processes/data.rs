@@ -131,7 +131,9 @@ fn export_preserves_expiry_and_maps() {
     assert_eq!(state(&to), expected);
     run(&to, "get s/gone").fails(1, "does not exist");
     run(&to, "map clear s/cart").ok();
-    assert_eq!(import("--verify"), [0, 3, 1]);
+    let skipped = run(&to, &format!("import {} --verify", to.text("export")));
+    let counts = "unchanged 3; in doubt 1; expired 1; verified 3";
+    assert!(skipped.code == Some(5) && skipped.stderr.contains(counts), "{skipped:?}");
     run(&to, "put s/cart value").ok();
     run(&to, "bucket drop plain --confirm plain").ok();
     assert_eq!(import("--replace-newer"), [2, 2, 0]);

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::{
     data::{report, run},
     fleet::Fleet,
+    shell::sh,
     survival::runtime,
 };
 
@@ -134,6 +135,38 @@ fn copy_keeps_properties_or_says_why_not() {
     says(&limited, 3, "expire at different times, so only an admin can import it");
 }
 
+#[test]
+fn later_export_wins_or_the_import_fails() {
+    let from = Fleet::start();
+    let to = Fleet::start();
+    sh(&from, "dyn put b/k monday; dyn put b/same v; dyn put b/two 1; dyn put b/two 2 --blind");
+    sh(&from, "dyn counter add maps/count; dyn map add maps/set stays goes");
+    let monday = ["b", "maps"].map(|bucket| run(&from, &format!("export {bucket}")).ok());
+    sh(&from, "dyn put b/k tuesday; dyn put b/two 2");
+    sh(&from, "dyn counter add maps/count; dyn map remove maps/set goes");
+    let tuesday = ["b", "maps"].map(|bucket| run(&from, &format!("export {bucket}")).ok());
+    let values = "dyn get b/k b/same b/two";
+    let maps = "dyn get maps/count maps/set";
+
+    says(&import(&to, &monday[0], ""), 0, "stored 3");
+    says(&import(&to, &tuesday[0], "--verify"), 0, "unchanged 1; siblings replaced 2; verified 3");
+    assert_eq!(sh(&to, values), sh(&from, values));
+    says(&import(&to, &monday[0], "--verify"), 0, "since the export 2; verified 1");
+    assert_eq!(sh(&to, values), sh(&from, values));
+
+    says(&import(&to, &monday[1], ""), 0, "stored 2");
+    says(&import(&to, &tuesday[1], "--verify"), 5, "in doubt 2; verified 0");
+    says(&import(&to, &tuesday[1], "--verify --replace-newer"), 0, "verified 2");
+    assert_eq!(sh(&to, maps), sh(&from, maps));
+
+    // The changes of clients stay.
+    sh(&from, "dyn put b/k wednesday; dyn put b/same wednesday");
+    let wednesday = run(&from, "export b").ok();
+    sh(&to, "dyn put b/k own; dyn delete b/same");
+    says(&import(&to, &wednesday, ""), 5, "in doubt 2");
+    assert_eq!(sh(&to, "dyn get b/k; dyn get b/same || echo $?"), "own1\n");
+}
+
 /// Waits until garbage collection has removed every trace of a key.
 fn wait_until_forgotten(fleet: &Fleet, key: &str) {
     runtime().block_on(eventually(&format!("no node has {key}"), async || {
@@ -178,6 +211,7 @@ fn forgotten_changes_are_not_undone() {
     says(&import(&fleet, line, ""), 0, "changed or deleted since the export 1");
     let skipped = import(&fleet, &export, "--verify");
     says(&skipped, 0, "changed or deleted since the export 2");
+    says(&skipped, 0, "verified 0");
     says(&skipped, 0, "1 key not restored");
     says(&skipped, 0, "add --replace-newer");
     assert_eq!(run(&fleet, "ls b").stdout, b"");
