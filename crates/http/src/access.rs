@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use axum::http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN, WWW_AUTHENTICATE};
-use axum::http::uri::{Authority, Uri};
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
+use axum::http::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
 use dynkv_client::net::https::TokenVerifier;
 use dynkv_client::net::{CertificateError, Credential, Right};
 use parking_lot::{Mutex, RwLock};
@@ -106,110 +105,12 @@ impl Tokens {
     }
 }
 
-/// Refuses requests that a web page of another site has caused a browser on this machine to send.
-///
-/// `Origin` names the page's site. `Host` is wrong if that site has let its own name point to this
-/// machine.
-pub(crate) fn check_local(
-    uri: &Uri,
-    request: &HeaderMap,
-    origins: &[String],
-) -> Result<(), Problem> {
-    let refuse = |detail: String| {
-        let advice = "Use http://127.0.0.1 or http://localhost, and no page of another site. For a proxy: `dyn dev --allow-origin`.";
-        Err(Problem::new(StatusCode::FORBIDDEN, "foreign_site", detail, advice))
-    };
-    // HTTP/2 has the host in the URI.
-    let authority = uri.authority().map(Authority::as_str);
-    let header = headers::text(request, &HOST)?;
-    let host = authority.or(header).unwrap_or_default();
-    let proxies = || origins.iter().filter_map(|origin| Some(name_of(origin.split_once("://")?.1)));
-    let names = || ["127.0.0.1", "localhost", "[::1]"].into_iter().chain(proxies());
-    let is_local = |host| names().any(|name| name.eq_ignore_ascii_case(name_of(host)));
-    if ![host, header.unwrap_or(host)].into_iter().all(is_local) {
-        return refuse(format!("the request is for the host {host:?}, not for this machine"));
-    }
-    match headers::text(request, &ORIGIN)? {
-        Some(origin) if origins.iter().any(|known| known.eq_ignore_ascii_case(origin)) => Ok(()),
-        Some(origin) if !origin.eq_ignore_ascii_case(&format!("http://{host}")) => {
-            refuse(format!("the request comes from a page of {origin:?}"))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Refuses a change that a page of another site has caused. A browser presents its certificate for
-/// every page, unlike a token.
-pub(crate) fn check_own_site(method: &Method, request: &HeaderMap) -> Result<(), Problem> {
-    let site = request.get("sec-fetch-site");
-    if method.is_safe() || site.is_none_or(|site| site == "same-origin" || site == "none") {
-        return Ok(());
-    }
-    let detail = "the request comes from a page of another site, and has only a certificate";
-    let advice = "Send a token, and name the page's origin in `--cors-origin`.";
-    Err(Problem::new(StatusCode::FORBIDDEN, "foreign_site", detail, advice))
-}
-
-/// A host without its port.
-fn name_of(host: &str) -> &str {
-    match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use dynkv_client::net::certs::{CertificateAuthority, Validity};
     use dynkv_client::net::{Identity, PeerName, Role};
 
     use super::*;
-
-    #[test]
-    fn certificate_does_not_write_for_other_sites() {
-        let from = |site| HeaderMap::from_iter([("sec-fetch-site".parse().unwrap(), site)]);
-        for (site, may_write) in
-            [("same-origin", true), ("same-site", false), ("cross-site", false)]
-        {
-            let request = from(site.parse().unwrap());
-            assert_eq!(check_own_site(&Method::POST, &request).is_ok(), may_write, "{site}");
-            assert!(check_own_site(&Method::GET, &request).is_ok());
-        }
-        assert!(check_own_site(&Method::POST, &HeaderMap::new()).is_ok());
-    }
-
-    #[test]
-    fn foreign_pages_are_refused() {
-        let check = |host: Option<&str>, origin: Option<&str>| {
-            let mut headers = HeaderMap::new();
-            for (name, value) in [(HOST, host), (ORIGIN, origin)] {
-                if let Some(value) = value {
-                    headers.insert(name, value.parse().unwrap());
-                }
-            }
-            check_local(&Uri::from_static("/"), &headers, &["https://dev.test:8443".into()]).is_ok()
-        };
-        for host in ["127.0.0.1:7480", "localhost:7480", "LOCALHOST", "[::1]:7480", "[::1]"] {
-            assert!(check(Some(host), None), "{host}");
-            assert!(check(Some(host), Some(&format!("http://{host}"))), "{host}");
-            assert!(!check(Some(host), Some("http://evil.example")), "{host}");
-            assert!(!check(Some(host), Some("null")), "{host}");
-        }
-        for host in ["evil.example", "127.0.0.1.evil.example:7480", "localhost.evil", "", ":7480"] {
-            assert!(!check(Some(host), None), "{host}");
-        }
-        for host in ["dev.test", "dev.test:8443", "127.0.0.1:7480"] {
-            assert!(check(Some(host), Some("https://dev.test:8443")), "{host}");
-            assert!(!check(Some(host), Some("https://dev.test:9")), "{host}");
-        }
-        assert!(!check(None, None));
-        assert!(!check(Some("localhost:7480"), Some("http://localhost:3000")));
-        // HTTP/2 needs no header.
-        for (uri, is_local) in [("http://localhost:7480/", true), ("http://evil.example/", false)] {
-            let checked = check_local(&Uri::from_static(uri), &HeaderMap::new(), &[]);
-            assert_eq!(checked.is_ok(), is_local, "{uri}");
-        }
-    }
 
     #[test]
     fn tokens_name_their_holders() {

@@ -29,7 +29,7 @@ pub(crate) fn add(router: Router, origins: &[String]) -> Router {
 
 async fn answer(
     State(origins): State<Arc<[String]>>,
-    mut request: Request,
+    request: Request,
     next: Next,
 ) -> Response<Body> {
     let is_allowed = |origin: &&HeaderValue| {
@@ -38,14 +38,10 @@ async fn answer(
     let origin = request.headers().get(ORIGIN).filter(is_allowed).cloned();
     let is_preflight = request.method() == Method::OPTIONS
         && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
-    let mut response = match origin {
-        None => next.run(request).await,
-        Some(_) if is_preflight => preflight(request.headers()),
-        Some(_) => {
-            // A listener for development refuses all other sites. It still checks the host.
-            request.headers_mut().remove(ORIGIN);
-            next.run(request).await
-        }
+    let mut response = if origin.is_some() && is_preflight {
+        preflight(request.headers())
+    } else {
+        next.run(request).await
     };
     let headers = response.headers_mut();
     // Also without an origin: a cache must not give that answer to a page.

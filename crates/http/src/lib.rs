@@ -29,6 +29,7 @@ mod probes;
 mod problem;
 mod reply;
 mod router;
+mod sites;
 mod socket;
 mod spare;
 mod threads;

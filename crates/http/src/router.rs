@@ -14,14 +14,14 @@ use axum::http::{HeaderMap, Method, Response, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::IntoResponse;
 use axum::routing::{any, get};
-use dynkv_client::net::{AUDIT_TARGET, Credential, RevocationList, Right};
+use dynkv_client::net::{AUDIT_TARGET, Credential, Right};
 use futures_util::FutureExt;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use serde_json::json;
 use tracing::{Instrument, debug_span};
 
-use crate::access::{Access, Caller, check_local, check_own_site, refused};
+use crate::access::{Access, Caller, refused};
 use crate::address::{Address, parse_bucket, parse_path, touches};
 use crate::gateway::{Inner, Report};
 use crate::headers::check_understood;
@@ -29,6 +29,7 @@ use crate::json::json_response;
 use crate::kv::{buckets, counter, empty, lines, list, map, read, touch, watch, write_request};
 use crate::metrics::Operation;
 use crate::problem::Problem;
+use crate::sites::{check_local, check_own_site};
 use crate::spare::Spare;
 use crate::{admin, console, cors, grpc, lapse, late, probes};
 
@@ -232,7 +233,7 @@ async fn guard<F: Future<Output = Response<Body>>>(
     let span = debug_span!("request", request_id = request_id(request.headers()), path);
     let revocations = gateway.client.revocations();
     let admitted = request.extensions().get::<Spare>().map_or(Ok(()), |spare| spare.admit(path));
-    let mut checked = admitted.and_then(|()| authenticate(&mut request, access, revocations));
+    let mut checked = admitted.and_then(|()| authenticate(&mut request, access, gateway));
     if !is_grpc && !request.method().is_safe() {
         checked = checked.and_then(|by| check_understood(request.headers()).map(|()| by));
     }
@@ -294,18 +295,18 @@ fn request_id(headers: &HeaderMap) -> String {
 fn authenticate(
     request: &mut Request,
     Access { tokens, origins }: &Access,
-    revocations: &RevocationList,
+    gateway: &Inner,
 ) -> Result<Option<Arc<Credential>>, Problem> {
     let mut caller = request.extensions().get().cloned().unwrap_or(Caller::Unknown);
     // Without its files, the console could not show why its requests are refused.
     if caller == Caller::Local && !request.uri().path().starts_with(console::FOLDER) {
-        return check_local(request.uri(), request.headers(), origins).map(|()| None);
+        return check_local(request, origins, &gateway.options.cors_origins).map(|()| None);
     }
     if is_open(request) {
         return Ok(None);
     }
     let in_force = |caller: &Caller| match caller {
-        Caller::Peer(credential) => match revocations.check(credential) {
+        Caller::Peer(credential) => match gateway.client.revocations().check(credential) {
             Ok(()) => Ok(Some(credential.clone())),
             Err(reason) => Err(refused(credential, &reason)),
         },
@@ -320,8 +321,7 @@ fn authenticate(
         request.extensions_mut().insert(holder.clone());
         caller = holder;
     } else if credential.is_some() {
-        let method = if touches(request.uri()) { &Method::POST } else { request.method() };
-        check_own_site(method, request.headers())?;
+        check_own_site(request)?;
     }
     caller.check(Right::Connect).map(|()| credential)
 }

@@ -15,7 +15,7 @@ use dynkv_net::{
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster, client_name, id, loopback},
     grpc::{Http2, frame},
-    http::{HttpAnswer, exchange, request, request_bytes},
+    http::{HttpAnswer, exchange, request, request_bytes, start_gateway},
 };
 use hyper::HeaderMap;
 use rustls::{
@@ -282,6 +282,26 @@ async fn certificate_does_not_touch_for_other_sites() {
         let bytes = request_bytes("localhost", "GET", target, &site, b"");
         assert_eq!(HttpAnswer::parse(&exchange(stream, &bytes).await).unwrap().status, status);
     }
+}
+
+#[tokio::test]
+async fn image_of_another_site_prolongs_no_key() {
+    let cluster = Cluster::start(3).await;
+    let at = start_gateway(cluster.client(Role::Admin).await, Options::default()).await;
+    assert_eq!(request(at, "PUT", "/v1/kv/b/k?ttl=1h", &[], "v").await.status, 200);
+    let read = async || request(at, "GET", "/v1/kv/b/k", &[], "").await;
+    let expiry = async || read().await.header("dynkv-expires-ms").to_owned();
+    let before = expiry().await;
+    let image = [("sec-fetch-site", "cross-site"), ("sec-fetch-dest", "image")];
+    for method in ["GET", "HEAD"] {
+        for kind in ["kv", "map", "counter"] {
+            let target = format!("/v1/{kind}/b/k?touch=30d");
+            assert_eq!(request(at, method, &target, &image, "").await.status, 403, "{target}");
+        }
+    }
+    assert_eq!(expiry().await, before);
+    assert_eq!(request(at, "GET", "/v1/kv/b/k?touch=30d", &[], "").await.status, 200);
+    assert_ne!(expiry().await, before);
 }
 
 /// The methods of gRPC with the status for each of [`names`]. All take the fields of a get: a put
