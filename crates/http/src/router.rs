@@ -81,6 +81,10 @@ const LOCATE: &str = "/v1/locate/";
 /// nothing about data.
 const OPEN: [&str; 2] = ["/livez", "/readyz"];
 
+/// The right to read this bucket opens `/metrics`. So a credential for metrics can be limited to a
+/// bucket without keys, and older gateways, which lack this rule, give it no more than that.
+const METRICS_BUCKET: &str = "dynkv.metrics";
+
 /// The characters of a request's id that is chosen by the client.
 const REQUEST_ID_MAX: usize = 128;
 
@@ -205,7 +209,7 @@ fn router(gateway: Arc<Inner>, access: Arc<Access>) -> Router {
         .route(
             "/metrics",
             get(async |Call { gateway, caller, .. }: Call| -> Answer {
-                caller.check(Right::Inspect)?;
+                caller.check(Right::Read(METRICS_BUCKET))?;
                 Ok(probes::metrics(&gateway).await)
             }),
         )

@@ -100,6 +100,9 @@ struct Node {
 ///
 /// The client sends it in the header `Authorization: Bearer TOKEN`. It is accepted from anywhere
 /// until it expires or `dyn cert revoke` withdraws it: keep it secret.
+///
+/// For Prometheus, give `--role reader --bucket dynkv.metrics`. That token reads the metrics, and
+/// none of your buckets.
 #[derive(Debug, Args)]
 struct Token {
     /// The client's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'

@@ -271,6 +271,30 @@ async fn every_endpoint_checks_credentials() {
 }
 
 #[tokio::test]
+async fn token_of_prometheus_reads_only_metrics() {
+    let page = include_str!("../../../../docs/deploy.md");
+    let line = page.lines().find(|line| line.starts_with("dyn cert token prometheus")).unwrap();
+    let values = |option: &str| {
+        Vec::from_iter(line.split(option).skip(1).filter_map(|rest| rest.split(' ').next()))
+    };
+    let role = values("--role ")[0].parse().unwrap();
+    let name = client_name(role).limited_to(values("--bucket ")).unwrap();
+    let cluster = Cluster::start(3).await;
+    let at = start(&cluster).await;
+    let shown = Shown::Token(cluster.ca().token(&name, Validity::days(1)).unwrap());
+    for (method, target, body, _) in ENDPOINTS {
+        // A batch checks each of its operations, and this one has none.
+        let is_open = ["/metrics", "/", "/v1/openapi.json", "/v1/batch"].contains(&target);
+        let answer = send(&cluster, at, &shown, method, target, body).await.unwrap();
+        assert_eq!(answer.status, if is_open { 200 } else { 403 }, "{method} {target}");
+    }
+    let request = GetRequest { bucket: "b".into(), key: "k".into(), ..Default::default() };
+    for (method, _) in METHODS {
+        assert_eq!(call(&cluster, at, &shown, method, &request).await, Some(7), "{method}");
+    }
+}
+
+#[tokio::test]
 async fn certificate_does_not_touch_for_other_sites() {
     let cluster = Cluster::start(3).await;
     let at = start(&cluster).await;
