@@ -34,6 +34,11 @@ def check_redis(engine: Engine, nodes: list[str], ca: Path, token: str) -> None:
     expect("each node answers Redis clients", [it.strip() for it in counts], ["1", "2", "3"])
 
 
+def expand(text: str, env: dict[str, str]) -> str:
+    """Replaces each `$(NAME)` by that variable, as Kubernetes does."""
+    return re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], text)
+
+
 class Release:
     """Does for the release `shop` in the namespace `db` what Kubernetes would do."""
 
@@ -88,7 +93,7 @@ class Release:
             if "valueFrom" in variable:
                 value = {"metadata.name": pod}[variable["valueFrom"]["fieldRef"]["fieldPath"]]
             else:
-                value = re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], variable["value"])
+                value = expand(variable["value"], env)
             env[variable["name"]] = value
         secrets = {volume["name"]: volume["secret"] for volume in spec["volumes"]}
         mounts = []
@@ -104,6 +109,7 @@ class Release:
             for path, mode in modes.items():
                 os.chown(path, 0, security["fsGroup"])
                 path.chmod(mode)
+            source /= expand(mount.get("subPathExpr", ""), env)
             mounts.append((source, mount["mountPath"], mount.get("readOnly", False)))
         return Container(container["args"], env, mounts)
 

@@ -50,6 +50,9 @@ class Engine:
         steps = []
         mounts = [(self.root, "", True), (self.hosts, "/etc/hosts", True), *container.mounts]
         for source, path, read_only in mounts:
+            if source.is_file():
+                # As in a real engine, a mounted file need not be in the image.
+                Path(f"{self.root}{path}").touch()
             how = "bind,ro" if read_only else "bind"
             steps.append(["mount", "-o", how, str(source), f"{self.root}{path}"])
         steps.append(["mount", "-t", "proc", "proc", f"{self.root}/proc"])

@@ -21,7 +21,8 @@ cores: 0
 #   - { name: eu-a, nodes: 1 }
 zones: []
 
-# The secret with ca.pem, and POD.pem and POD.key for each pod. Default: RELEASE-nodes.
+# The secret with ca.pem, and POD.pem and POD.key for each pod. A pod sees only ca.pem and its own
+# two files, as they were at its start. Default: RELEASE-nodes.
 nodeSecret: ""
 
 founding:

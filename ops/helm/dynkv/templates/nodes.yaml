@@ -67,8 +67,8 @@ spec:
               "DYN_ADVERTISE" (print "$(POD)" (include "dynkv.suffix" $))
               "DYN_SEEDS" (join "," $seeds)
               "DYN_CA" "/etc/dynkv/ca.pem"
-              "DYN_CERTIFICATE" "/etc/dynkv/$(POD).pem"
-              "DYN_KEY" "/etc/dynkv/$(POD).key"
+              "DYN_CERTIFICATE" "/etc/dynkv/node.pem"
+              "DYN_KEY" "/etc/dynkv/node.key"
               "DYN_JOIN" "true"
               "DYN_ZONE" .name
             }}
@@ -107,7 +107,14 @@ spec:
           resources: {{ include "dynkv.resources" $ }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/dynkv }
-            - { name: certificates, mountPath: /etc/dynkv, readOnly: true }
+            # Single files, because the secret also has the keys of the other pods. Kubernetes does
+            # not update such files in a running container.
+            {{- range $file, $entry := dict "ca.pem" "ca.pem" "node.pem" "$(POD).pem" "node.key" "$(POD).key" }}
+            - name: certificates
+              subPathExpr: {{ $entry }}
+              mountPath: /etc/dynkv/{{ $file }}
+              readOnly: true
+            {{- end }}
       volumes:
         - name: certificates
           secret:
