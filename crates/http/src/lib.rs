@@ -21,6 +21,7 @@ mod late;
 mod limits;
 mod listener;
 mod metrics;
+mod owner;
 mod paced;
 mod places;
 mod playground;

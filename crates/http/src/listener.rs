@@ -17,7 +17,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::RwLock;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinError;
 use tokio::time::{sleep, timeout};
@@ -35,7 +35,7 @@ use crate::socket::Socket;
 use crate::spare::{Spare, Spares};
 use crate::threads::Threads;
 use crate::tls::{Certificates, HANDSHAKE_TIME, TLS_HANDSHAKE};
-use crate::{http2, lapse};
+use crate::{http2, lapse, owner};
 
 /// How long a listener that stops waits for requests in progress.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
@@ -49,6 +49,7 @@ pub struct Listener {
     port: Option<Port>,
     tls: Option<Certificates>,
     access: Access,
+    is_private: bool,
     threads: usize,
     connections_max: usize,
 }
@@ -83,6 +84,7 @@ impl Listener {
             tcp,
             tls: Some(Certificates { tls: Arc::new(RwLock::new(tls)), tokens }),
             access,
+            is_private: false,
             port: None,
             threads: 1,
             connections_max: CONNECTIONS_DEFAULT,
@@ -106,6 +108,7 @@ impl Listener {
             tcp: TcpListener::bind(address).await?,
             tls: None,
             access: Access::default(),
+            is_private: false,
             port: None,
             threads: 1,
             connections_max: CONNECTIONS_DEFAULT,
@@ -134,6 +137,14 @@ impl Listener {
     #[must_use]
     pub fn allow_origins(mut self, origins: Vec<String>) -> Listener {
         self.access.origins = origins;
+        self
+    }
+
+    /// Lets a [local](Listener::bind_local) listener serve only the user that runs this process, on
+    /// both of its ports. Only Linux tells the user of a connection: elsewhere all are refused.
+    #[must_use]
+    pub fn private(mut self, is_private: bool) -> Listener {
+        self.is_private = is_private;
         self
     }
 
@@ -199,9 +210,17 @@ impl Listener {
                     };
                     gateway.0.metrics.connections.inc();
                     let (own, routes, tls) = (gateway.clone(), routes.clone(), self.tls.clone());
-                    let serve = async move |tcp, spare: Option<Spare>, place| match protocol {
-                        Some(it) => port::serve(it, own, (tcp, tls), spare.is_some(), place).await,
-                        None => serve_connection(own, routes, tcp, tls, spare, place).await,
+                    let is_private = self.is_private;
+                    let serve = async move |tcp, spare: Option<Spare>, place| {
+                        if is_private && !owner::is_own(&tcp).await {
+                            return refuse_other_user(tcp, protocol, place).await;
+                        }
+                        match protocol {
+                            Some(it) => {
+                                port::serve(it, own, (tcp, tls), spare.is_some(), place).await;
+                            }
+                            None => serve_connection(own, routes, tcp, tls, spare, place).await,
+                        }
                     };
                     if connections.is_full() && connections.close_idle() {
                         gateway.0.metrics.connections_displaced.inc();
@@ -311,11 +330,35 @@ async fn serve_connection(
 /// The answer to `http://`, which would otherwise be unreadable.
 fn needs_tls() -> String {
     let advice = "Write https:// instead of http://.";
-    let problem =
-        Problem::new(StatusCode::BAD_REQUEST, "needs_tls", "this port speaks HTTPS only", advice);
+    let detail = "this port speaks HTTPS only";
+    last_answer(&Problem::new(StatusCode::BAD_REQUEST, "needs_tls", detail, advice))
+}
+
+/// Ends a connection to a private listener, without reading a request.
+async fn refuse_other_user(tcp: TcpStream, protocol: Option<Arc<dyn Protocol>>, mut place: Place) {
+    let detail = "this port serves only the user that has started it";
+    let advice = "Run the client as that user.";
+    let answer = match protocol {
+        Some(protocol) => protocol.is_private().to_owned(),
+        None => last_answer(&Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, advice)),
+    };
+    let mut socket = Socket::new(tcp);
+    let send = async {
+        socket.write_all(answer.as_bytes()).await?;
+        socket.shutdown().await
+    };
+    tokio::select! {
+        biased;
+        _ = send => {}
+        _ = place.closing.changed() => {}
+    }
+}
+
+/// A refusal in HTTP/1.1, after which the connection ends.
+fn last_answer(problem: &Problem) -> String {
     format!(
-        "HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\
-         content-type: application/problem+json\r\n\r\n{}\n",
+        "HTTP/1.1 {}\r\nconnection: close\r\ncontent-type: application/problem+json\r\n\r\n{}\n",
+        problem.status,
         problem.to_json()
     )
 }

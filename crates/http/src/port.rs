@@ -58,6 +58,9 @@ pub trait Protocol: Send + Sync + 'static {
 
     /// The answer to a client beyond the limit of connections.
     fn is_full(&self) -> &'static str;
+
+    /// The answer to another user, at a [private](crate::Listener::private) listener.
+    fn is_private(&self) -> &'static str;
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

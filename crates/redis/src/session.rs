@@ -82,6 +82,10 @@ impl Protocol for Redis {
         // Libraries recognise these very words.
         "-ERR max number of clients reached\r\n"
     }
+
+    fn is_private(&self) -> &'static str {
+        "-DENIED this port serves only the user that has started it: run the client as that user\r\n"
+    }
 }
 
 impl From<Denied> for Reply {

@@ -148,6 +148,9 @@ pub(crate) struct DevHttp {
     #[arg(long, value_name = "ORIGIN", value_parser = parse_cors_origin)]
     #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
     cors_origin: Vec<String>,
+    /// Whether the ports refuse the other users of this machine.
+    #[arg(skip)]
+    pub(crate) is_private: bool,
 }
 
 impl DevHttp {
@@ -250,13 +253,17 @@ impl Listen {
 
     async fn bind(&self, upstream: &Upstream) -> Result<Listener, CliError> {
         match self {
-            Listen::Dev(_, DevHttp { http_port, allow_origin, .. }) => {
+            Listen::Dev(_, DevHttp { http_port, allow_origin, is_private, .. }) => {
                 // Port 0 takes any free one.
                 for port in (DEV_PORT..DEV_PORT + DEV_PORTS).chain([0]) {
                     let address =
                         SocketAddr::from((Ipv4Addr::LOCALHOST, http_port.unwrap_or(port)));
                     match Listener::bind_local(address).await {
-                        Ok(listener) => return Ok(listener.allow_origins(allow_origin.clone())),
+                        Ok(listener) => {
+                            return Ok(listener
+                                .allow_origins(allow_origin.clone())
+                                .private(*is_private));
+                        }
                         Err(error)
                             if error.kind() == io::ErrorKind::AddrInUse && http_port.is_none() => {}
                         Err(error) => return Err(not_bound("HTTP", address, "--http-port")(error)),

@@ -5,7 +5,6 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::net::SocketAddr;
 use std::path::Path;
 
 use clap::{Args, Command, FromArgMatches};
@@ -101,9 +100,9 @@ impl Drill {
         }
     }
 
-    pub(super) fn warn(&self, http: SocketAddr) {
+    pub(super) fn describe(&self) {
         output::note(format_args!(
-            "warning: this is a copy of cluster {} as of {}, and http://{http}/ needs no credential: every user of this machine can read and change the copy",
+            "this is a copy of cluster {} as of {}: its ports serve only your user",
             text::printable(&self.cluster),
             text::utc(self.time_ms)
         ));

@@ -54,7 +54,7 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "DIR", global = true, value_parser = crate::typed::place_parser())]
     dir: Option<PathBuf>,
     /// Fill a new cluster with the keys of the backup in this folder. --dir must be empty or new.
-    /// The cluster that the backup comes from is not contacted
+    /// The cluster that the backup comes from is not contacted. The ports serve only your user
     #[arg(long, value_name = "FOLDER", requires = "dir")]
     from: Option<PathBuf>,
     /// The first port; the other nodes take the next ones [default: those of the last run, or free
@@ -96,6 +96,7 @@ impl Dev {
             }
         };
         let drill = Drill::read(&dir)?;
+        self.http.is_private = drill.is_some();
         let to_fill = self.from.is_some().then_some(&*dir);
         let cluster = Arc::new(DevCluster::new(folder, self.port, ended)?);
         block_on(async {
@@ -149,7 +150,7 @@ impl Dev {
         let redis = Vec::from_iter(gateways.iter().filter_map(|it| it.redis));
         let gateways = regions.names().iter().zip(gateways.iter().map(|it| it.address));
         if let Some(drill) = &drill {
-            drill.warn(http);
+            drill.describe();
         }
         let path = dir.join("cluster.toml");
         let nodes = cluster.state().nodes;
