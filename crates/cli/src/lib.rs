@@ -21,6 +21,7 @@ mod keys;
 mod nodes;
 mod output;
 mod quorum;
+mod revoked;
 mod screen;
 mod signals;
 mod text;

@@ -64,8 +64,8 @@ pub use node::conversion::{ConvertError, convert_store};
 pub use node::{HINT_BYTES_MAX, Node, NodeConfig, Parts, StartError, StoreEnd, migrate_store};
 pub use repair::anti_entropy::{CompareError, KeyDifference};
 pub use snapshots::{
-    RestoreError, Restored, restore_absent, restore_elsewhere, restore_generation,
-    restore_snapshot, snapshot_node,
+    RestoreAs, RestoreError, Restored, WholeCluster, restore_absent, restore_snapshot,
+    snapshot_founding, snapshot_node,
 };
 pub use support::background::BACKGROUND_SHARE_PERCENT;
 pub use support::data_dir::DataDirError;

@@ -68,6 +68,9 @@ restore:
   # The name of a backup on backup.claim. While it is set, no node runs, and a job fills the empty
   # volume of each pod.
   from: ""
+  # Needed with `from`: the record of `dyn cert revoke` (--set-file restore.revoked=FILE), or `none`
+  # if nothing was revoked since the backup.
+  revoked: ""
   # As in `dyn snapshot restore --generation`. 0 means one above the generation of the backup.
   generation: 0
   # The first node of each pod whose node has another name than the pod, such as shop-3: shop-3b.

@@ -16,12 +16,16 @@ use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{ANSWER_WITHIN, ask_status, check_founded, wait_until_known};
+use crate::revoked::Record;
 use crate::{files, output};
 
 /// Withdraw certificates and tokens: all nodes and gateways refuse them, and end their connections
 ///
 /// This cannot be undone. Credentials that are issued afterwards work, also with the same name. A
 /// node that is down learns the revocation when it starts. Needs an admin's certificate.
+///
+/// The command also records the cluster's revocations in $XDG_DATA_HOME/dynkv/revoked. Keep that
+/// file: a restore of the whole cluster needs it.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("what").required(true)))]
 pub(super) struct Revoke {
@@ -79,6 +83,7 @@ impl Revoke {
                 other => CliError::of("cert revoke")(other),
             })?;
         }
+        record(&client, &revocations);
         wait_until_known(&client).await;
         if self.name.is_some() || self.node.is_some() {
             // Certificates have whole seconds, and the next command may issue the replacement.
@@ -131,6 +136,21 @@ impl Revoke {
             )
         })?;
         Ok(vec![Revocation::Client { name: name.clone(), until_s }])
+    }
+}
+
+/// Keeps the revocations for a restore. They hold already, so a failure is only a warning.
+fn record(client: &Client, revocations: &[Revocation]) {
+    let Some(mut record) = Record::of(client, revocations) else { return };
+    match record.save() {
+        Ok(path) => output::note(format_args!(
+            "keep {}: a restore of the whole cluster needs it",
+            path.display()
+        )),
+        Err(error) => output::note(format_args!(
+            "warning: the revocation holds, but is not recorded for a restore ({error}). Keep the next line in a file, and give that to a restore with --revoked\n{}",
+            record.line()
+        )),
     }
 }
 

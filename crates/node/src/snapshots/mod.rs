@@ -13,8 +13,8 @@ mod shelf;
 
 pub use self::merged::MergedSnapshots;
 pub use self::restore::{
-    RestoreError, Restored, begin_generation, restore_absent, restore_elsewhere,
-    restore_generation, restore_snapshot, snapshot_node, snapshot_set,
+    RestoreAs, RestoreError, Restored, WholeCluster, begin_generation, restore_absent,
+    restore_snapshot, snapshot_founding, snapshot_node, snapshot_set,
 };
 pub(crate) use self::service::SnapshotService;
 pub use self::shelf::note_backup;

@@ -6,8 +6,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use dynkv_proto::{Features, Recoveries, RecoveryChange};
-use dynkv_ring::{Entry, History, NodeId};
+use dynkv_proto::{Features, Recoveries, RecoveryChange, Revocation, Revocations};
+use dynkv_ring::{Change, Entry, FoundingId, History, NodeId};
 use thiserror::Error;
 
 use crate::{
@@ -20,6 +20,33 @@ use crate::{
         storage::{Filler, FjallOptions, FjallStorage, Space, StorageError, explain},
     },
 };
+
+/// The issuer of the revocations that a restore adds. It is no member, so that all nodes add the
+/// same entries, and the history gets each of them once.
+const ISSUER: &str = "dynkv-restore";
+
+/// How a snapshot is restored.
+#[derive(Clone, Copy, Debug)]
+pub enum RestoreAs<'a> {
+    /// As a new disk with this random id: the node serves no partition before it has copied what it
+    /// lacks from the other replicas.
+    NewDisk(u64),
+    /// As the disk from which the snapshot was taken.
+    PartOf(WholeCluster<'a>),
+}
+
+/// The restore of a cluster whose nodes all return to the same moment.
+#[derive(Clone, Copy, Debug)]
+pub struct WholeCluster<'a> {
+    /// Nodes refuse disks of another generation, so it must be the same on all nodes, and differ
+    /// from that of each earlier restore. Default: the one after that of the snapshot.
+    pub generation: Option<u16>,
+    /// Whether the node forgets the addresses of all others. It then finds them through its seeds
+    /// alone, so the restored cluster can run beside the one from which the snapshot was taken.
+    pub new_addresses: bool,
+    /// The revocations that stay in force, also those that are newer than the snapshot.
+    pub revoked: &'a [Revocation],
+}
 
 /// Why a snapshot was not restored. The directory holds no store then.
 #[derive(Debug, Error)]
@@ -82,55 +109,31 @@ pub fn snapshot_set(file: &Path) -> Result<u64, RestoreError> {
     set.map_err(|error| RestoreError::File { path: file.into(), error })
 }
 
-/// Makes the data directory `data_dir` from the snapshot `file`.
+/// The founding of the cluster from which the snapshot `file` was taken. Old files do not name it.
 ///
-/// With `new_disk`, a random number, the store counts as a new disk: the node serves no partition
-/// before it has copied what it lacks from the other replicas. Without it, this is
-/// [`restore_generation`] with the next generation.
+/// # Errors
+/// [`RestoreError::File`].
+pub fn snapshot_founding(file: &Path) -> Result<Option<FoundingId>, RestoreError> {
+    let founding = Reader::open(file).map(|reader| reader.header.identity.founding);
+    founding.map_err(|error| RestoreError::File { path: file.into(), error })
+}
+
+/// Makes the data directory `data_dir` from the snapshot `file`.
 ///
 /// # Errors
 /// [`RestoreError`].
 pub fn restore_snapshot(
     file: &Path,
     data_dir: &Path,
-    new_disk: Option<u64>,
+    how: RestoreAs<'_>,
 ) -> Result<Restored, RestoreError> {
-    restore(file, data_dir, new_disk, None, true, None)
-}
-
-/// Makes the data directory of one node of a cluster whose nodes all return to the same moment.
-///
-/// The store counts as the disk from which the snapshot was taken. Nodes refuse disks of another
-/// `generation`, so it must be the same on all nodes, and differ from that of each earlier restore.
-///
-/// # Errors
-/// [`RestoreError`].
-pub fn restore_generation(
-    file: &Path,
-    data_dir: &Path,
-    generation: u16,
-) -> Result<Restored, RestoreError> {
-    restore(file, data_dir, None, Some(generation), true, None)
-}
-
-/// Like [`restore_generation`], by default with the next generation, but the node forgets the
-/// addresses of all others. It finds them through its seeds alone, so the restored cluster can run
-/// beside the one from which the snapshot was taken.
-///
-/// # Errors
-/// [`RestoreError`].
-pub fn restore_elsewhere(
-    file: &Path,
-    data_dir: &Path,
-    generation: Option<u16>,
-) -> Result<Restored, RestoreError> {
-    restore(file, data_dir, None, generation, false, None)
+    restore(file, data_dir, how, None)
 }
 
 /// Makes the data directory of `node`, which was absent from a backup of the whole cluster.
 ///
 /// It gets a new disk with only the history in `file`, the snapshot of any other node. So it joins
-/// no other cluster than the restored one. `is_elsewhere` is as for [`restore_elsewhere`].
+/// no other cluster than the restored one.
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -138,10 +141,9 @@ pub fn restore_absent(
     file: &Path,
     data_dir: &Path,
     node: NodeId,
-    generation: Option<u16>,
-    is_elsewhere: bool,
+    cluster: WholeCluster<'_>,
 ) -> Result<Restored, RestoreError> {
-    restore(file, data_dir, None, generation, !is_elsewhere, Some(node))
+    restore(file, data_dir, RestoreAs::PartOf(cluster), Some(node))
 }
 
 /// Adds the start of a generation, by default the next one, to the history of `node`.
@@ -158,13 +160,25 @@ pub fn begin_generation(
     if generation <= found {
         return Err(RestoreError::Generation { found });
     }
-    append(history, node, &RecoveryChange::Restored(generation))?;
+    append(history, node, RecoveryChange::Restored(generation).to_change())?;
     Ok(generation)
 }
 
-fn append(history: &mut History, node: &str, change: &RecoveryChange) -> Result<(), StorageError> {
+/// Adds those of the revocations that the history lacks.
+fn keep_revoked(history: &mut History, revoked: &[Revocation]) -> Result<(), StorageError> {
+    let mut known = Revocations::default();
+    known.learn(history);
+    for revocation in revoked {
+        if known.insert(revocation.clone()) {
+            append(history, ISSUER, revocation.to_change())?;
+        }
+    }
+    Ok(())
+}
+
+fn append(history: &mut History, issuer: &str, change: Change) -> Result<(), StorageError> {
     let time = history.latest_time().unwrap_or(0).saturating_add(1);
-    let entry = Entry::new(time, node.parse().map_err(damaged)?, change.to_change());
+    let entry = Entry::new(time, issuer.parse().map_err(damaged)?, change);
     history.insert(entry.map_err(damaged)?).map(drop).map_err(damaged)
 }
 
@@ -175,20 +189,22 @@ fn damaged(error: impl std::fmt::Display) -> StorageError {
 fn restore(
     file: &Path,
     data_dir: &Path,
-    new_disk: Option<u64>,
-    generation: Option<u16>,
-    keeps_addresses: bool,
+    how: RestoreAs<'_>,
     absent: Option<NodeId>,
 ) -> Result<Restored, RestoreError> {
     let unreadable = |error| RestoreError::File { path: file.into(), error };
     let mut reader = Reader::open(file).map_err(unreadable)?;
     let mut identity = reader.header.identity.clone();
-    identity.disk = new_disk.unwrap_or(identity.disk);
+    let mut keeps_addresses = true;
+    match how {
+        RestoreAs::NewDisk(disk) => identity.disk = disk,
+        RestoreAs::PartOf(cluster) => keeps_addresses = !cluster.new_addresses,
+    }
     let env = Env::system();
     if let Some(node) = absent {
         (identity.node, identity.disk) = (node.to_string(), env.random().max(1));
     }
-    let set = Some(reader.header.set).filter(|set| *set != 0 && new_disk.is_none());
+    let set = Some(reader.header.set).filter(|set| *set != 0);
     identity.format = data_dir::FORMAT;
     let mut restored = Restored {
         node: identity.node.clone(),
@@ -215,13 +231,14 @@ fn restore(
         if !history.is_empty() {
             restored.enabled.extend(Features::fold(&history).missing().map(|feature| feature.name));
             migration::complete(&mut history).map_err(damaged)?;
-            if new_disk.is_none() {
+            if let RestoreAs::PartOf(WholeCluster { generation, revoked, .. }) = how {
+                keep_revoked(&mut history, revoked)?;
                 let generation = begin_generation(&mut history, &identity.node, generation)?;
                 restored.generation = Some(generation);
                 if let Some(set) = set {
                     let nonce = env.random() as u32;
                     let from = RecoveryChange::RestoredFrom { generation, set, nonce };
-                    append(&mut history, &identity.node, &from)?;
+                    append(&mut history, &identity.node, from.to_change())?;
                 }
                 new.put(Space::Meta, AWAITS_HOSTS, Bytes::from_static(b"1"))?;
             }

@@ -143,7 +143,7 @@ pub(crate) struct Identity {
     pub(crate) disk: u64,
     boot: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    founding: Option<FoundingId>,
+    pub(crate) founding: Option<FoundingId>,
     /// The members that a newer version has added.
     #[serde(flatten)]
     unknown: serde_json::Map<String, serde_json::Value>,

@@ -1,11 +1,14 @@
 {{- define "dynkv.restore" -}}
-{{- $values := .root.Values -}}
+{{- $values := .root.Values }}
+{{- $advice := "give the record of `dyn cert revoke` with --set-file restore.revoked=FILE, or set restore.revoked=none if nothing was revoked since the backup" }}
+{{- $revoked := required $advice $values.restore.revoked -}}
 # A refusal does not go away by itself.
 backoffLimit: 0
 template:
   metadata:
     labels: {{- include "dynkv.labels" .root | nindent 6 }}
       app.kubernetes.io/component: restore
+    annotations: { dynkv/revoked: {{ quote $revoked }} }
   spec:
     {{- include "dynkv.pod" .root | nindent 4 }}
     {{- $selector := deepCopy $values.nodeSelector }}
@@ -22,6 +25,7 @@ template:
           - --node={{ dig "nodes" .pod .pod $values.restore }}
           - --data-dir={{ $values.env.DYN_DATA_DIR | default "/var/lib/dynkv/data" }}
           - --whole-cluster
+          - --revoked={{ ternary "none" "/etc/dynkv/revoked.json" (eq $revoked "none") }}
           {{- with $values.restore.generation }}
           - --generation={{ int . }}
           {{- end }}
@@ -29,7 +33,13 @@ template:
         volumeMounts:
           - { name: backups, mountPath: /backups, readOnly: true }
           - { name: data, mountPath: /var/lib/dynkv }
+          - { name: revoked, mountPath: /etc/dynkv, readOnly: true }
     volumes:
+      - name: revoked
+        downwardAPI:
+          items:
+            - path: revoked.json
+              fieldRef: { fieldPath: "metadata.annotations['dynkv/revoked']" }
       - {{- include "dynkv.backupVolume" .root | nindent 8 }}
       - name: data
         persistentVolumeClaim: { claimName: data-{{ .pod }} }

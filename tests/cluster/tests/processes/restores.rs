@@ -1,10 +1,14 @@
-//! Restores that must not harm other hosts.
+//! Restores that must neither harm other hosts nor undo revocations.
 
 use std::fs;
 
-use dynkv_tests::{process::run, wait::eventually};
+use dynkv_tests::{
+    process::{command, run},
+    wait::eventually,
+};
 
 use crate::{
+    DYN,
     backup::{check_all, filled},
     fleet::Fleet,
     survival::runtime,
@@ -166,4 +170,74 @@ fn no_backup_serves_without_most_hosts() {
     (0..5).for_each(|node| fleet.kill(node));
     fleet.start_node(0);
     fleet.process(0).wait_for("\"serving\"");
+}
+
+/// Writes the cluster file `NAME.toml` of a reader, with the present addresses.
+fn issue(fleet: &Fleet, name: &str) -> String {
+    let ca = fleet.text("ca");
+    let file = fleet.text(&format!("{name}.toml"));
+    let words = ["cert", "client", name, "--role", "reader", "--force", "--ca", &ca];
+    fleet.run(&[&words[..], &["--out", &file, "--seed", fleet.address(0)]].concat()).ok();
+    file
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn revoked_credentials_stay_revoked() {
+    let mut fleet = filled();
+    let by_name = fleet.text("old-till.toml");
+    fs::rename(issue(&fleet, "till"), &by_name).unwrap();
+    let by_file = issue(&fleet, "thief");
+    back_up(&fleet, "s");
+    fleet.run(&["cert", "revoke", "till"]).ok();
+    fleet.run(&["cert", "revoke", "--file", &by_file]).ok();
+    let renewed = issue(&fleet, "till");
+
+    (0..3).for_each(|node| restore_in_place(&mut fleet, "s", node));
+    for node in 0..3 {
+        let address = fleet.address(node).to_owned();
+        fleet.start_node_with(node, &address, &[]);
+        // Also at the first node, before it has heard from any other.
+        for file in [&by_name, &by_file] {
+            fleet.run(&["get", "b/k1", "--cluster", file]).fails(6, "revoked");
+        }
+    }
+    fleet.run(&["node", "removable", "n1", "--wait"]).ok();
+    assert_eq!(fleet.run(&["get", "b/k1", "--cluster", &renewed]).ok(), "1");
+    assert_eq!(fleet.run(&["cluster", "history"]).ok().matches("revoked: ").count(), 2);
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn restore_on_another_machine_needs_the_record() {
+    let mut fleet = filled();
+    let stolen = issue(&fleet, "till");
+    back_up(&fleet, "s");
+    // A container has no folder for the record.
+    let mut revoke = command(DYN, &fleet.path("admin.toml"));
+    let told = run(revoke.args(["cert", "revoke", "till", "--cluster", &fleet.text("admin.toml")]));
+    let line = told.stderr.lines().find(|line| line.starts_with('{')).unwrap().to_owned();
+    told.ok();
+    let record = fleet.text("record.json");
+    fs::write(&record, line).unwrap();
+    let foreign = fleet.text("foreign.json");
+    fs::write(&foreign, r#"{"cluster":"fleet","founding":"0000000000000001","revoked":[]}"#)
+        .unwrap();
+
+    (0..3).for_each(|node| fleet.kill(node));
+    let data = fleet.path("data-n1");
+    fs::remove_dir_all(&data).unwrap();
+    let restore = |more: &[&str]| {
+        let mut restore = command(DYN, &fleet.path("host"));
+        restore.args(["snapshot", "restore", &fleet.text("backups/s"), "--node=n1"]);
+        run(restore.arg("--whole-cluster").arg("--data-dir").arg(&data).args(more))
+    };
+    restore(&[]).fails(3, "--revoked FILE");
+    restore(&["--revoked", &foreign]).fails(2, "another cluster");
+    restore(&["--revoked", &stolen]).fails(2, "no record of revocations");
+    assert!(!data.exists());
+    restore(&["--revoked", &record]).ok();
+    let address = fleet.address(0).to_owned();
+    fleet.start_node_with(0, &address, &[]);
+    fleet.run(&["get", "b/k1", "--cluster", &stolen]).fails(6, "revoked");
 }

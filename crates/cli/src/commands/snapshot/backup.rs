@@ -13,7 +13,7 @@ use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::signals::Stop;
-use crate::{output, text};
+use crate::{output, revoked, text};
 
 /// Back up the whole cluster to a folder of this machine
 ///
@@ -58,6 +58,10 @@ impl Backup {
         let ended = with_progress(|progress| {
             block_on(async {
                 let client = self.connection.client().await?;
+                // The user of a scheduler revokes nothing, so its record would be incomplete.
+                if !self.scheduled {
+                    revoked::note_known(&client);
+                }
                 let mut stop = Stop::listen()?;
                 tokio::select! {
                     report = back_up(&client, &self.to, &options, progress) => Ok(Some(report?)),

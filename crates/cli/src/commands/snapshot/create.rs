@@ -13,7 +13,7 @@ use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{reason, selected_host, short_row, unanswered, unanswered_names};
-use crate::output;
+use crate::{output, revoked};
 
 /// Take a snapshot of all nodes, and wait until it is complete
 ///
@@ -42,6 +42,7 @@ impl Create {
         let report = with_progress(|progress| {
             block_on(async {
                 let client = self.connection.client().await?;
+                revoked::note_known(&client);
                 let nodes = selected_host(&client.view(), self.node)?;
                 Ok(take(&client, &nodes, &name, progress).await?)
             })

@@ -6,14 +6,14 @@ use clap::Args;
 use dynkv_admin::snapshots::{Manifest, verify, verify_parts};
 use dynkv_client::ring::NodeId;
 use dynkv_node::{
-    DataDirError, RestoreError, note_backup, restore_absent, restore_elsewhere, restore_generation,
-    restore_snapshot, snapshot_node, snapshot_set,
+    DataDirError, RestoreAs, RestoreError, WholeCluster, note_backup, restore_absent,
+    restore_snapshot, snapshot_founding, snapshot_node, snapshot_set,
 };
 
 use super::show::{bad_files, with_progress};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::{output, text};
+use crate::{output, revoked, text};
 
 /// Make a data directory from a backup or a snapshot
 ///
@@ -24,7 +24,8 @@ use crate::{output, text};
 ///
 /// If all nodes have lost their data, restore the same backup on all of them, with --whole-cluster.
 /// The command then checks first that the folder has the undamaged files of all nodes. The nodes
-/// serve once more than half of the hosts run with the same backup.
+/// serve once more than half of the hosts run with the same backup. Credentials that were revoked
+/// after the backup stay revoked. For that, the command needs the record of `dyn cert revoke`.
 #[derive(Debug, Args)]
 pub(super) struct Restore {
     /// The folder of a backup. Or a snapshot file, or the files of all nodes of a host. Several
@@ -48,6 +49,10 @@ pub(super) struct Restore {
     /// seeds, and do not contact the machines from which the backup was taken
     #[arg(long, requires = "whole_cluster")]
     new_addresses: bool,
+    /// A copy of the record of `dyn cert revoke`, or `none` if nothing was revoked since the
+    /// backup. Needed unless your user has revoked credentials or made a backup on this machine
+    #[arg(long, value_name = "FILE|none", requires = "whole_cluster")]
+    revoked: Option<PathBuf>,
 }
 
 /// The backup from which the whole cluster is restored.
@@ -189,15 +194,25 @@ impl Restore {
         {
             return Err(RestoreError::from(DataDirError::NotEmpty { path: used }).into());
         }
+        let mut revoked = Vec::new();
+        let any_file = whole.as_ref().map(|whole| &whole.any_file).or(files.first());
+        if let Some(file) = any_file.filter(|_| self.whole_cluster) {
+            revoked = revoked::for_restore(snapshot_founding(file)?, self.revoked.as_deref())?;
+        }
+        let cluster = WholeCluster {
+            generation: self.generation,
+            new_addresses: self.new_addresses,
+            revoked: &revoked,
+        };
         let mut generation = None;
         for (file, folder) in files.iter().zip(&folders) {
-            // A disk id of 0 would mean that it is not known.
-            let new_disk = (!self.whole_cluster).then(|| rand::random::<u64>().max(1));
-            let restored = match self.generation {
-                generation if self.new_addresses => restore_elsewhere(file, folder, generation)?,
-                Some(generation) => restore_generation(file, folder, generation)?,
-                None => restore_snapshot(file, folder, new_disk)?,
+            let how = if self.whole_cluster {
+                RestoreAs::PartOf(cluster)
+            } else {
+                // A disk id of 0 would mean that it is not known.
+                RestoreAs::NewDisk(rand::random::<u64>().max(1))
             };
+            let restored = restore_snapshot(file, folder, how)?;
             if let Some(whole) = &whole {
                 note_backup(folder, whole.time_ms).map_err(CliError::file("write to", folder))?;
             }
@@ -219,9 +234,7 @@ impl Restore {
         for node in absent {
             if let Some(WholeBackup { any_file, .. }) = &whole {
                 let folder = folder_of(*node);
-                generation =
-                    restore_absent(any_file, &folder, *node, self.generation, self.new_addresses)?
-                        .generation;
+                generation = restore_absent(any_file, &folder, *node, cluster)?.generation;
             }
             output::note(format_args!(
                 "node {node} was absent from the backup: start it on {}, and it copies its data from the other nodes",
@@ -232,9 +245,6 @@ impl Restore {
             output::note(format_args!(
                 "the cluster continues as generation {generation}, and refuses disks of any other. If an earlier restore had this number, restore all nodes with a greater --generation"
             ));
-            output::note(
-                "credentials that were revoked after the snapshot work again: revoke them",
-            );
         }
         Ok(Exit::Ok)
     }

@@ -517,6 +517,7 @@ fn restore_snapshots(release: &str) {
         let (host, data) = (format!("n{node}"), fleet.text(&format!("data-n{node}")));
         let (backup, snapshot) = (fleet.text("backups/s"), fleet.text("s.snapshot"));
         let mut restore = vec!["snapshot", "restore", "--data-dir", &data, "--whole-cluster"];
+        restore.push("--revoked=none");
         if has_hosts(release) {
             restore.extend([backup.as_str(), "--node", &host]);
         } else {
