@@ -317,6 +317,19 @@ fn console_shows_expiry_deletes_and_maps() {
         browser.open(&format!("{}/livez", page.replace("127.0.0.1", host)));
         assert_eq!(browser.run(&script), expected, "{host}");
     }
+    // An image has no `Origin`, and must not prolong a key.
+    let key = format!("http://{}/v1/kv/b/brief", ready["http"].as_str().unwrap());
+    let expiry = format!("return fetch('{key}').then(it => it.headers.get('Dynkv-Expires-Ms'))");
+    browser.run(&format!("return fetch('{key}?ttl=1h', {{method: 'PUT'}}).then(it => it.status)"));
+    let before = browser.run(&expiry);
+    assert!(before.is_string(), "{before}");
+    browser.open(&format!("{}/livez", page.replace("127.0.0.1", "localhost")));
+    browser.run(&format!(
+        "const src = '{key}?touch=1d';
+         return new Promise(onerror => Object.assign(new Image(), {{onerror, src}})).then(() => 0)"
+    ));
+    browser.open(&format!("{page}/livez"));
+    assert_eq!(browser.run(&expiry), before);
 }
 
 #[test]
