@@ -181,6 +181,22 @@ class Data(unittest.TestCase):
         self.assertRaisesRegex(ValueError, "touch_s", bucket.get, "k", touch_s=0)
         self.assertRaises(ValueError, bucket.map, "m", ttl_s=1, window_s=1)
 
+    def test_change_tells_the_longer_life_that_holds(self):
+        bucket = self.store.bucket("shortened")
+        bucket.counter("k", ttl_s=86400).add()
+        expires_ms = bucket.map("k").read().expires_ms
+        self.assertIsNotNone(expires_ms)
+        fields = bucket.map("k", ttl_s=60)
+        fields.increment("value")
+        self.assertEqual(fields.expires_ms, expires_ms)
+
+        async def count():
+            async with dynkv.aio.connect(self.dev.url, timeout_s=PATIENCE_S) as store:
+                counter = store.bucket("shortened").counter("k", ttl_s=60)
+                return await counter.add(), counter.expires_ms
+
+        self.assertEqual(asyncio.run(count()), (3, expires_ms))
+
     def test_edit_keeps_a_touch_that_came_after_its_read(self):
         bucket = self.store.bucket("touched")
         for key, meta in (("plain", None), ("with metadata", {"by": "alice"})):

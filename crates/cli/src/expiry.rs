@@ -3,7 +3,7 @@
 use clap::Args;
 use dynkv_client::proto::Lifetime;
 use dynkv_client::typed::parse_ttl;
-use dynkv_client::{ChangeMap, Fetched, Sibling};
+use dynkv_client::{ChangeMap, Fetched, Sibling, Stored};
 use serde_json::{Value, json};
 
 use crate::address::Address;
@@ -13,8 +13,8 @@ use crate::{output, text};
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct MapLifetime {
     /// Let the whole key live at least this long after the change, for example 30m; in a bucket
-    /// with `one_life`, exactly this long. With the word `none`, the whole key loses its expiry,
-    /// also its older fields [default: the bucket's]
+    /// with `one_life`, exactly this long. Stderr tells the expiry that holds. With the word
+    /// `none`, the whole key loses its expiry, also its older fields [default: the bucket's]
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<Lifetime>,
     /// Let the key expire this long after its first change; later changes do not prolong it. The
@@ -28,6 +28,13 @@ impl MapLifetime {
         match self.window {
             Some(window) => change.lifetime(window).as_window(),
             None => change.lifetime(self.ttl.unwrap_or_default()),
+        }
+    }
+
+    /// Tells on stderr when the key expires after a change with `--ttl`, which may not shorten it.
+    pub(crate) fn note_expiry(self, address: &Address, stored: &Stored) {
+        if let Some(at) = stored.expires_ms.filter(|_| self.ttl.is_some()) {
+            output::note(format_args!("{address} expires at {}", text::utc(at)));
         }
     }
 }

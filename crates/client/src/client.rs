@@ -176,9 +176,10 @@ impl Client {
         Put::new(self.inner.clone(), bucket.into(), key.into(), value.into())
     }
 
-    /// Deletes the values of a key that the [context](Delete::context) covers.
+    /// Reads a key, and deletes its values.
     ///
-    /// Without a context it deletes nothing. See [`Delete`] for the other options.
+    /// With the [context](Delete::context) of an earlier read or write, it deletes only the values
+    /// that the context covers. See [`Delete`] for the other options.
     pub fn delete(&self, bucket: impl Into<String>, key: impl Into<Bytes>) -> Delete {
         Delete::new(self.inner.clone(), bucket.into(), key.into())
     }

@@ -23,14 +23,18 @@ export function draftOf({ value, value_base64, content_type, meta, expires_ms })
     return { ...bytes, content_type, meta, expires_ms };
 }
 
-/** A draft with the type and metadata of all siblings. Where they differ, the latest counts. */
+/**
+ * A draft with the longest life, and the type and metadata of all siblings. Where those differ, the
+ * latest counts.
+ */
 export function merged(siblings, value) {
     const byTime = siblings.toSorted((one, other) => one.time_ms - other.time_ms);
+    const lastExpiry = Math.max(...siblings.map((each) => each.expires_ms ?? Infinity));
     return {
         value,
         content_type: byTime.findLast((each) => each.content_type)?.content_type,
         meta: Object.fromEntries(byTime.flatMap(({ meta }) => Object.entries(meta))),
-        expires_ms: byTime.at(-1)?.expires_ms,
+        expires_ms: Number.isFinite(lastExpiry) ? lastExpiry : undefined,
     };
 }
 

@@ -62,13 +62,15 @@ message! {
         put: PutReply,
         /// The quantity of each incremented field at the coordinator, if it has one.
         quantities: Vec<(String, Option<i64>)>,
+        /// When the map expires at the coordinator, if it does.
+        expires_ms: Option<u64> = None,
     }
 }
 
 impl EditMapReply {
     /// Creates the reply.
     pub fn new(put: PutReply, quantities: Vec<(String, Option<i64>)>) -> EditMapReply {
-        EditMapReply { put, quantities }
+        EditMapReply { put, quantities, expires_ms: None }
     }
 }
 

@@ -329,7 +329,7 @@ class Bucket(Generic[T]):
     ) -> Map[T]:
         """The map or set at this key. No request is sent yet.
 
-        ttl_s: the map lives this long after its latest change. Default: the bucket's ttl.
+        ttl_s: the map lives at least this long after its latest change. Default: the bucket's ttl.
         window_s: it lives this long after its first change. The next change then begins anew.
         """
         lifetime = lifetime_members(ttl_s, window_s)

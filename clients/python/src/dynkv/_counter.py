@@ -22,6 +22,11 @@ class Counter:
         self._lifetime = dict(lifetime)
         self._map = Map(transport, f"/v1/map/{address}", JSON, lifetime)
 
+    @property
+    def expires_ms(self) -> int | None:
+        """When the counter expires, like `Map.expires_ms`."""
+        return self._map.expires_ms
+
     @operation
     async def add(self, amount: int = 1) -> int:
         """Adds an amount, which may be negative, and returns the new value.
@@ -30,12 +35,14 @@ class Counter:
         """
         body = json.dumps({"add": amount} | self._lifetime).encode()
         request = Request("POST", self._path, body=body, is_once=True)
-        return await self._value(request, "the amount was added, but ")
+        answer = await self._transport.json(request)
+        self._map._expires_ms = answer.get("expires_ms")
+        return self._value(answer, "the amount was added, but ")
 
     @operation
     async def get(self) -> int:
         """Returns the value: 0 if the key is absent."""
-        return await self._value(Request("GET", self._path), "")
+        return self._value(await self._transport.json(Request("GET", self._path)), "")
 
     @operation
     async def reset(self) -> None:
@@ -43,8 +50,8 @@ class Counter:
         # A stored 0 would pass its expiry on to the next window.
         await self._map._change(remove=[COUNTER_FIELD])
 
-    async def _value(self, request: Request, done: str) -> int:
-        value: int | None = (await self._transport.json(request))["value"]
+    def _value(self, answer: Mapping[str, Any], done: str) -> int:
+        value: int | None = answer["value"]
         if value is None:
             raise Error(f"{done}{self._path} holds no whole number of 64 bits: reset it")
         return value

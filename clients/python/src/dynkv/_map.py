@@ -95,6 +95,15 @@ class Map(Generic[T]):
         self._path = path
         self._codec = codec
         self._lifetime = dict(lifetime or {})
+        self._expires_ms: int | None = None
+
+    @property
+    def expires_ms(self) -> int | None:
+        """When the map expires, by the answer to the latest change through this object.
+
+        That is later than `ttl_s` says if the map had a longer life already.
+        """
+        return self._expires_ms
 
     @operation
     async def read(self, *, touch_s: float | None = None) -> Fields[T]:
@@ -181,6 +190,7 @@ class Map(Generic[T]):
         else:
             repeated = _Change(self._path, change | {"id": put_id}, is_repeated=True)
             answer = await self._send(repeated)
+        self._expires_ms = answer.get("expires_ms")
         quantities = answer["quantities"]
         return {name: quantity for name, quantity in quantities.items() if quantity is not None}
 

@@ -52,6 +52,7 @@ class Map(Generic[T]):
     """See `dynkv.Map`."""
 
     def __init__(self, blocking: _map.Map[T], runtime: Asyncio) -> None:
+        self._blocking = blocking
         self.read = _awaited(runtime, blocking.read)
         self.add = _awaited(runtime, blocking.add)
         self.assign = _awaited(runtime, blocking.assign)
@@ -59,14 +60,23 @@ class Map(Generic[T]):
         self.remove = _awaited(runtime, blocking.remove)
         self.change = _awaited(runtime, blocking.change)
 
+    @property
+    def expires_ms(self) -> int | None:
+        return self._blocking.expires_ms
+
 
 class Counter:
     """See `dynkv.Counter`."""
 
     def __init__(self, blocking: _counter.Counter, runtime: Asyncio) -> None:
+        self._blocking = blocking
         self.add = _awaited(runtime, blocking.add)
         self.get = _awaited(runtime, blocking.get)
         self.reset = _awaited(runtime, blocking.reset)
+
+    @property
+    def expires_ms(self) -> int | None:
+        return self._blocking.expires_ms
 
 
 class Bucket(Generic[T]):

@@ -118,6 +118,7 @@ impl Add {
             let value = json!({"value": stored.count()});
             print_json(&address, json::merged(value, acknowledged_json(&stored)))?;
         } else if let Some(value) = stored.count() {
+            self.lifetime.note_expiry(&address, &stored);
             output::line(value)?;
         }
         Ok(Exit::Ok)

@@ -216,6 +216,7 @@ impl Change {
         }
         output::confirm(format_args!("changed {address}: {}", acknowledged(&stored)));
         // Not on stdout, where scripts expect nothing from a change.
+        self.lifetime.note_expiry(&address, &stored);
         for (field, quantity) in &stored.quantities {
             let field = text::printable(field);
             output::note(match quantity {
@@ -258,7 +259,12 @@ pub(crate) fn acknowledged(stored: &Stored) -> String {
 }
 
 pub(crate) fn acknowledged_json(stored: &Stored) -> Value {
-    json!({"replicas": stored.replicas, "home_replicas": stored.homes, "durable": stored.durable})
+    json!({
+        "replicas": stored.replicas,
+        "home_replicas": stored.homes,
+        "durable": stored.durable,
+        "expires_ms": stored.expires_ms,
+    })
 }
 
 /// Refuses the name of a change that was sent without an id: no map remembers it.

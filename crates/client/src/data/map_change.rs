@@ -181,7 +181,8 @@ impl ChangeMap {
     /// Lets the whole map live at least this long after the change: a *sliding* lifetime. Default:
     /// the bucket's `ttl`. Without that, new elements expire with the others.
     ///
-    /// In a bucket with `one_life`, it also shortens a longer life.
+    /// Only in a bucket with `one_life` does it shorten a longer life. [`Stored::expires_ms`] tells
+    /// the expiry that holds.
     pub fn ttl(self, ttl: Duration) -> ChangeMap {
         self.lifetime(lifetime_of(ttl))
     }
@@ -553,6 +554,7 @@ fn read_edit(frame: &Frame) -> Result<Answer<Stored>, AttemptError> {
     let reply: EditMapReply = read_reply(frame)?;
     let mut answer = put::stored(reply.put);
     answer.value.quantities = reply.quantities.into_iter().collect();
+    answer.value.expires_ms = reply.expires_ms;
     Ok(answer)
 }
 

@@ -21,6 +21,7 @@ use tracing::Instrument;
 use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::calls::request::{Answer, Routing, Target, read_reply};
 use crate::data::key::check_key;
+use crate::data::replace::delete_all;
 use crate::inner::{Inner, deadline};
 use crate::{Context, Error, Fetched, Trace};
 
@@ -223,6 +224,7 @@ pub(crate) fn stored(reply: PutReply) -> Answer<Stored> {
         durable: reply.durable,
         possible_duplicate: reply.possible_duplicate,
         quantities: BTreeMap::new(),
+        expires_ms: None,
     };
     Answer { coordinator: reply.coordinator, trace: reply.trace, ..Answer::new(stored, reply.view) }
 }
@@ -231,7 +233,7 @@ macro_rules! write_settings {
     ($type:ident) => {
         impl $type {
             /// The context of an earlier read or write of this key. The write replaces the versions
-            /// that it covers. Without a context it replaces nothing.
+            /// that it covers. Without a context, a put replaces nothing, and a delete reads first.
             pub fn context(mut self, context: &Context) -> $type {
                 self.0.context = Some(context.clone());
                 self
@@ -319,7 +321,7 @@ macro_rules! write_settings {
             type IntoFuture = Pin<Box<dyn Future<Output = Result<Stored, Error>> + Send>>;
 
             fn into_future(self) -> Self::IntoFuture {
-                Box::pin(self.0.run())
+                Box::pin(self.run())
             }
         }
 
@@ -366,6 +368,10 @@ impl Put {
         Put(Write::new(inner, bucket, key, value, false))
     }
 
+    fn run(self) -> impl Future<Output = Result<Stored, Error>> {
+        self.0.run()
+    }
+
     /// Writes only if the key has no value. See [`if_unchanged`](Put::if_unchanged).
     pub fn if_absent(self) -> Put {
         self.if_tag(Digest::default())
@@ -397,11 +403,16 @@ impl Put {
 
 /// A delete, created by [`Client::delete`](crate::Client::delete). Await it to send it.
 ///
-/// A delete writes a tombstone under the same rules as a [`Put`] writes a value. It removes only
-/// the versions that its [context](Delete::context) covers, and its outcome can be unknown.
+/// A delete writes a tombstone under the same rules as a [`Put`] writes a value, so its outcome can
+/// be unknown. It removes the versions that its [context](Delete::context) covers. Without a
+/// context or a tag, it first reads the key, and removes all that it finds. It also succeeds if the
+/// key is absent, unlike [`replacing`](Delete::replacing).
 ///
 /// ```no_run
 /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
+/// client.delete("sessions", "a1").await?;
+///
+/// // A value that another client writes after this read stays.
 /// let cart = client.get("carts", "alice").await?;
 /// client.delete("carts", "alice").context(&cart.context).await?;
 /// # Ok(())
@@ -416,6 +427,11 @@ write_settings!(Delete);
 impl Delete {
     pub(crate) fn new(inner: Arc<Inner>, bucket: String, key: Bytes) -> Delete {
         Delete(Write::new(inner, bucket, key, Bytes::new(), true))
+    }
+
+    async fn run(self) -> Result<Stored, Error> {
+        let names_values = self.0.context.is_some() || self.0.if_tag.is_some();
+        if names_values { self.0.run().await } else { Box::pin(delete_all(self.0)).await }
     }
 
     /// Sends the delete to the replica that takes the key's increments. An increment then counts
@@ -454,6 +470,9 @@ pub struct Stored {
     /// The new quantity of each field that a change has incremented, as its coordinator sees it.
     /// `None` for a field [without a quantity](dynkv_proto::Field::quantity).
     pub quantities: BTreeMap<String, Option<i64>>,
+    /// After a change, when its map expires, in milliseconds since 1970. That is later than the
+    /// [ttl](crate::ChangeMap::ttl) of the change if the map had a longer life already.
+    pub expires_ms: Option<u64>,
 }
 
 impl Stored {

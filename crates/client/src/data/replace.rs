@@ -36,6 +36,8 @@ pub struct Replace {
     pr: Option<u8>,
     condition: Option<Condition>,
     is_blind: bool,
+    /// Whether a delete fails with [`ReplaceError::Absent`] if it finds no value.
+    needs_value: bool,
 }
 
 /// The result of a successful [`Replace`].
@@ -78,7 +80,8 @@ impl Put {
 }
 
 impl Delete {
-    /// Reads the key first, and deletes all values that it finds. Set other options before this.
+    /// Also tells how many values it has deleted, or that there were none. Set other options before
+    /// this.
     pub fn replacing(self) -> Replace {
         Replace::new(self.0)
     }
@@ -86,7 +89,7 @@ impl Delete {
 
 impl Replace {
     fn new(write: Write) -> Replace {
-        Replace { write, r: None, pr: None, condition: None, is_blind: false }
+        Replace { write, r: None, pr: None, condition: None, is_blind: false, needs_value: true }
     }
 
     /// The number of replicas that must answer the read. Default: see [`Get::for_write`].
@@ -173,7 +176,8 @@ impl Replace {
     fn finds_nothing(&self, current: &Fetched) -> bool {
         let Write { tombstone, retry, if_tag, .. } = self.write;
         let nodes_decide = if_tag.is_some() && self.condition.is_none();
-        tombstone && self.takes_context() && current.is_absent() && !retry && !nodes_decide
+        let deletes_all = tombstone && self.takes_context() && !retry && !nodes_decide;
+        self.needs_value && deletes_all && current.is_absent()
     }
 
     /// Whether the nodes have refused the tag that stands for the condition. If an attempt of this
@@ -227,6 +231,23 @@ impl Replace {
             write.if_tag.get_or_insert_with(|| current.tag());
         }
         Ok(write)
+    }
+}
+
+/// Carries out a delete that has neither a context nor a tag.
+pub(crate) async fn delete_all(write: Write) -> Result<Stored, Error> {
+    let repeated = write.put_id.filter(|_| write.retry);
+    match (Replace { needs_value: false, ..Replace::new(write) }).await {
+        Ok(replaced) => Ok(replaced.stored),
+        Err(ReplaceError::Write { error, .. }) => Err(*error),
+        Err(ReplaceError::Read(error)) => Err(match repeated {
+            // The delete that this one repeats may have been carried out.
+            Some(id) => error.after_unknown().with_put_id(id),
+            None => error,
+        }),
+        Err(ReplaceError::Absent(_) | ReplaceError::Unmet(_)) => {
+            unreachable!("this delete needs no value, and has no condition")
+        }
     }
 }
 

@@ -38,8 +38,9 @@ impl<V: Into<Bytes>> From<V> for Next {
 /// An update, created by [`Client::update`](crate::Client::update). Await it to run it.
 ///
 /// It writes [if the key is unchanged](Put::if_unchanged), and otherwise calls the function again.
-/// The new value keeps the content type, metadata and expiry of the latest one that was read, or
-/// the later expiry of a touch. The result is `None` after [`Next::Keep`].
+/// The new value keeps the content type, metadata and expiry of the one that was read, or the later
+/// expiry of a touch. Of siblings, it keeps the latest type, all metadata and the longest life. The
+/// result is `None` after [`Next::Keep`].
 ///
 /// ```no_run
 /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
@@ -118,12 +119,16 @@ impl<F: FnMut(&Fetched) -> N, N: Into<Next>> Update<F> {
 }
 
 fn inherit(put: Put, read: &Fetched, lifetime: Option<Lifetime>) -> Put {
-    let Some(latest) = read.siblings.iter().max_by_key(|sibling| sibling.time) else {
+    let mut siblings = Vec::from_iter(&read.siblings);
+    siblings.sort_by_key(|sibling| sibling.time);
+    let Some(latest) = siblings.last() else {
         return put.lifetime(lifetime.unwrap_or_default());
     };
-    let kept = latest.expires_ms.map_or(Lifetime::Unlimited, Lifetime::KeptMs);
+    let last_expiry_ms = siblings.iter().try_fold(0, |ms, it| Some(it.expires_ms?.max(ms)));
+    let kept = last_expiry_ms.map_or(Lifetime::Unlimited, Lifetime::KeptMs);
     let put = put.content_type(&latest.content_type).lifetime(lifetime.unwrap_or(kept));
-    latest.meta.iter().fold(put, |put, (name, value)| put.meta(name, value))
+    let meta = siblings.iter().flat_map(|sibling| &sibling.meta);
+    meta.fold(put, |put, (name, value)| put.meta(name, value))
 }
 
 impl<F> fmt::Debug for Update<F> {

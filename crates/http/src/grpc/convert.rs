@@ -230,6 +230,7 @@ impl From<Stored> for generated::ChangeCounterReply {
             replicas: stored.replicas.into(),
             home_replicas: stored.homes.into(),
             durable: stored.durable.into(),
+            expires_ms: stored.expires_ms,
         }
     }
 }
@@ -243,6 +244,7 @@ impl From<Stored> for generated::ChangeMapReply {
             replicas: stored.replicas.into(),
             home_replicas: stored.homes.into(),
             durable: stored.durable.into(),
+            expires_ms: stored.expires_ms,
         }
     }
 }

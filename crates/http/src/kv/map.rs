@@ -341,6 +341,7 @@ pub(crate) fn changed(address: &Address, stored: &Stored, result: Value) -> Resp
         "replicas": stored.replicas,
         "home_replicas": stored.homes,
         "durable": stored.durable,
+        "expires_ms": stored.expires_ms,
     });
     json_response(&json::of_key(&address.bucket, &address.key, json::merged(result, acknowledged)))
 }

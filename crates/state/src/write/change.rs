@@ -11,7 +11,7 @@ use crate::{
     write::{
         expired::{self, unexpired},
         lives,
-        map_expiry::counted_at_ms,
+        map_expiry::{counted_at_ms, last_expiry_ms},
         map_life::{self, Wanted},
         map_limits::{self, Size},
         order,
@@ -193,6 +193,7 @@ pub(super) fn apply(
         effect: if is_known { Effect::Repeated } else { Effect::Change },
         dot: Some(dot),
         quantities,
+        expires_ms: last_expiry_ms(&state, now_ms),
         tallies: size.counted_tallies(),
         tallies_max: size.tallies_max(facts),
         ..Receipt::default()

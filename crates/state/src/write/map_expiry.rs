@@ -79,3 +79,12 @@ pub(super) fn counted_at_ms(expires_ms: Option<u64>, now: Now) -> u64 {
         None => now.latest_ms.min(now.earliest_ms.saturating_add(DOUBT_MS_MAX)),
     }
 }
+
+/// When the last visible version of `state` expires. `None` if one of them lasts, or there is none.
+pub(super) fn last_expiry_ms(state: &State, now_ms: u64) -> Option<u64> {
+    let mut last_ms = None;
+    for (_, version) in state.visible_at(now_ms) {
+        last_ms = last_ms.max(Some(version.shown_expires_ms()?));
+    }
+    last_ms
+}

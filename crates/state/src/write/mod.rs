@@ -84,6 +84,8 @@ pub struct Receipt {
     pub discarded: usize,
     /// After a change, the quantity of each field that it has incremented.
     pub quantities: Vec<(String, Option<i64>)>,
+    /// After a change, when the last element of the map expires, if all of them do.
+    pub expires_ms: Option<u64>,
     /// After a change, the number of tallies of the map, without those that a join will remove.
     pub tallies: usize,
     /// After a change, the limit for that number.

@@ -169,9 +169,10 @@ async fn logout_wins_over_a_concurrent_edit() {
         client.delete(bucket, "s").if_unchanged(&both).await.unwrap();
         // The value stays beside a delete that has not seen it. A writer must see that delete.
         if bucket == "b" {
+            let unseen = client.get(bucket, "t").await.unwrap();
             client.put(bucket, "t", "ada").w(3).await.unwrap();
             let before = client.get(bucket, "t").await.unwrap();
-            client.delete(bucket, "t").w(3).await.unwrap();
+            client.delete(bucket, "t").context(&unseen.context).w(3).await.unwrap();
             let edit = client.put(bucket, "t", "edited").if_tag(before.tag());
             assert_refused(edit.await, FailureCode::Condition);
         }
@@ -246,6 +247,53 @@ async fn bad_changes_are_refused_and_full_maps_shrink() {
     let deleted = client.delete("carts", "k").context(&read.context).w(3).await.unwrap();
     client.put("carts", "k", "value").context(&deleted.context).w(3).await.unwrap();
     assert_refused(cart().increment("milk", 1).await, FailureCode::Invalid);
+}
+
+#[tokio::test]
+async fn plain_delete_removes_all_that_the_key_has() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client(Role::Writer).await;
+    for value in ["one", "another"] {
+        client.put("b", "siblings", value).await.unwrap();
+    }
+    assert_eq!(read(&client, "b", "siblings").await.len(), 2);
+    client.count("b", "counter", 3).await.unwrap();
+    for key in ["siblings", "counter", "absent"] {
+        client.delete("b", key).await.unwrap();
+        assert!(client.get("b", key).await.unwrap().is_absent(), "{key}");
+    }
+}
+
+#[tokio::test]
+async fn update_keeps_the_metadata_and_life_of_all_siblings() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client(Role::Writer).await;
+    for (key, first) in [("expiring", Lifetime::ForMs(7_200_000)), ("lasting", Lifetime::Unlimited)]
+    {
+        client.put("b", key, "old").lifetime(first).meta("a", "1").meta("b", "1").await.unwrap();
+        let longest = client.get("b", key).r(3).await.unwrap().siblings[0].expires_ms;
+        client.put("b", key, "new").ttl(HOUR).meta("b", "2").await.unwrap();
+        client.update("b", key, |_| "merged").await.unwrap();
+        let [merged] = &client.get("b", key).await.unwrap().siblings[..] else { panic!("{key}") };
+        assert_eq!(merged.expires_ms, longest);
+        assert_eq!([&merged.meta["a"], &merged.meta["b"]], ["1", "2"]);
+    }
+}
+
+#[tokio::test]
+async fn change_tells_the_expiry_that_holds() {
+    let cluster = Cluster::start(3).await;
+    cluster.set_bucket("one", "one_life=true").await;
+    let client = cluster.client(Role::Writer).await;
+    for bucket in ["b", "one"] {
+        assert_eq!(client.count(bucket, "k", 1).await.unwrap().expires_ms, None);
+        let long = client.count(bucket, "k", 1).ttl(24 * HOUR).await.unwrap().expires_ms.unwrap();
+        let told = client.count(bucket, "k", 1).ttl(HOUR).await.unwrap().expires_ms;
+        assert_eq!(told == Some(long), bucket == "b");
+        assert_eq!(client.get(bucket, "k").await.unwrap().siblings[0].expires_ms, told);
+        let lasting = client.count(bucket, "k", 1).lifetime(Lifetime::Unlimited).await.unwrap();
+        assert_eq!(lasting.expires_ms, None);
+    }
 }
 
 #[tokio::test]

@@ -119,9 +119,10 @@ async fn lww_bucket_compares_tombstones_by_time() {
     let cluster = Cluster::start(3).await;
     cluster.set_bucket("sessions", "conflict=lww").await;
     let client = cluster.client(Role::Writer).await;
+    let unseen = client.get("sessions", "k").await.unwrap();
     client.put("sessions", "k", "first").w(3).await.unwrap();
-    // Without a context, but with a later time.
-    client.delete("sessions", "k").w(3).await.unwrap();
+    // It has not seen the value, but has a later time.
+    client.delete("sessions", "k").context(&unseen.context).w(3).await.unwrap();
     assert!(client.get("sessions", "k").await.unwrap().is_absent());
     client.put("sessions", "k", "second").await.unwrap();
     assert_eq!(read(&client, "sessions", "k").await, ["second"]);

@@ -91,6 +91,11 @@ fn touches_and_changes_prolong_keys() {
     for command in ["get", "map get"] {
         assert!(run(&format!("{command} s/cart")).stderr.contains("s/cart expires in 9h "));
     }
+    let expiry = report(&fleet, "map get s/cart")["expires_ms"].clone();
+    assert!(expiry.is_u64(), "{expiry}");
+    assert_eq!(report(&fleet, "map add s/cart y --ttl 1m")["expires_ms"], expiry);
+    assert!(run("map add s/cart y --ttl 1m").stderr.contains("s/cart expires at "));
+    assert!(run("counter add s/n 1 --ttl 1m").stderr.contains("s/n expires at "));
     run("map add s/cart z --ttl none").ok();
     assert_eq!(run("map get s/cart").stderr, "");
     assert_eq!(hours("map get s/cart"), None);

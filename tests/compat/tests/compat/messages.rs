@@ -447,7 +447,10 @@ fn messages_keep_their_numbers_and_bytes() {
     part(&mut pins, "unread", [Unread::Refuse, Unread::Replace, Unread::Keep]);
     part(&mut pins, "deliveries", [Delivery::WithId, Delivery::WithIdUnlessBusy, Delivery::Once]);
     let quantities = vec![("f".into(), Some(-1))];
-    message(&mut pins, "EditMapReply", EditMapReply::new(Sample::sample(source), quantities));
+    let mut reply = EditMapReply::new(Sample::sample(source), quantities);
+    without(&mut pins, "EditMapReply", &reply, &[NULL]);
+    reply.expires_ms = Some(1);
+    message(&mut pins, "EditMapReply with an expiry", reply);
     let mut restore = Restore::new(Sample::sample(source));
     without_flag(&mut pins, "Restore", &restore);
     restore.is_default = true;

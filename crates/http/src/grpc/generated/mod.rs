@@ -376,6 +376,9 @@ pub struct ChangeMapReply {
     pub home_replicas: u32,
     #[prost(uint32, tag = "7")]
     pub durable: u32,
+    /// When the map expires, in milliseconds since 1970. It keeps a life that is longer than the ttl.
+    #[prost(uint64, optional, tag = "8")]
+    pub expires_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CounterReply {
@@ -436,6 +439,9 @@ pub struct ChangeCounterReply {
     pub home_replicas: u32,
     #[prost(uint32, tag = "7")]
     pub durable: u32,
+    /// When the counter expires, in milliseconds since 1970. It keeps a life that is longer than the ttl.
+    #[prost(uint64, optional, tag = "8")]
+    pub expires_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EmptyBucketRequest {

@@ -14,7 +14,7 @@ use crate::{
 pub(crate) enum Reply {
     /// The context for its next put.
     Put,
-    /// The new quantities of a map.
+    /// The new quantities of a map, and its expiry.
     Quantities,
     /// The values of the key, as from a get.
     Values,
@@ -58,7 +58,9 @@ impl PendingReply {
         match self.kind {
             Reply::Put => Frame::new(&put(trace), Bytes::new()),
             Reply::Quantities => {
-                Frame::new(&EditMapReply::new(put(trace), receipt.quantities), Bytes::new())
+                let mut reply = EditMapReply::new(put(trace), receipt.quantities);
+                reply.expires_ms = receipt.expires_ms;
+                Frame::new(&reply, Bytes::new())
             }
             Reply::Values => {
                 let state = State::decode(state).expect("this node has just encoded it");
