@@ -37,6 +37,24 @@ fn slow_reads_hide_no_logout() {
     }
 }
 
+/// Otherwise a get of the slow replica and of the absent one, which may only be cut off from the
+/// coordinator, would miss the put.
+#[test]
+fn quick_hint_does_not_replace_a_slower_home_replica() {
+    for slow in [1, 2] {
+        simulate(async {
+            let (mut world, client, homes) = start(1, 3).await;
+            world.kill(homes[0]);
+            sleep(10 * SECOND).await;
+            world.hosts[homes[slow]].disk.set_speed(Speed { commit: SECOND / 50, ..Speed::USUAL });
+            for _ in 0..20 {
+                assert_eq!(client.put("b", "k", "new").replacing().await.unwrap().stored.homes, 2);
+            }
+            assert!(world.counters()["hints_stored"] > 0);
+        });
+    }
+}
+
 #[test]
 fn get_waits_for_its_only_holder() {
     for pause_ms in [300, 1_500] {

@@ -432,7 +432,9 @@ impl<'a> Replication<'a> {
         let mut cut_off = OptionFuture::from(cut_off);
         // One timer is enough: `late_at` comes before the deadline.
         let mut timer = pin!(tokio::time::sleep_until(late_at));
-        while self.quorum.verdict() == Verdict::Waiting || !is_late && self.awaits_other_host() {
+        while self.quorum.verdict() == Verdict::Waiting
+            || !is_late && (self.awaits_home() || self.awaits_other_host())
+        {
             tokio::select! {
                 biased;
                 Some(ack) = self.acks.next() => self.take(ack),
@@ -457,6 +459,19 @@ impl<'a> Replication<'a> {
         }
         self.answered = true;
         self.quorum.got()
+    }
+
+    /// Whether a hint has completed the quorum, while a near home replica may still answer. That
+    /// one is worth the usual wait: a read of home replicas does not see the hint.
+    fn awaits_home(&self) -> bool {
+        let peers = &self.core.peers;
+        let may_answer_soon = |node: NodeId| {
+            node == self.core.cluster.me.id
+                || !peers.is_failing(node) && peers.travel_time([node].into_iter()).is_zero()
+        };
+        self.quorum.verdict() == Verdict::Met
+            && self.quorum.got().homes < self.need.replicas
+            && self.quorum.outstanding().any(|it| it.node == it.slot && may_answer_soon(it.node))
     }
 
     /// Whether a fallback has acknowledged on the host of another copy, while a node on a further
