@@ -104,6 +104,13 @@ fn buckets_of_a_cut_off_member_stop_no_export() {
     assert!(cells.iter().all(|cell| matches!(cell, Cell::Right { .. })), "{cells:?}");
 }
 
+/// A replica that is cut off from the proposer of a move coordinates a put at the former epoch.
+#[test]
+fn get_finds_a_put_that_met_a_move() {
+    let cells = Row::new(Fault::CutFromOne, Layout::Home, 1).run(Operation::value_variants());
+    assert!(!cells.iter().any(|cell| matches!(cell, Cell::Failed(_))), "{cells:?}");
+}
+
 /// Beside all other operations, a replica needs more than half of the time for its page.
 #[test]
 fn listing_keeps_the_page_of_an_overdue_replica() {

@@ -347,12 +347,24 @@ impl<'a> Replication<'a> {
         }
     }
 
-    /// The sealed home replicas, if the quorum was missed and there is time to start over. They
-    /// have stored the version, but serve no request at this epoch.
+    /// The sealed home replicas, if the write should start over and has the time. They have stored
+    /// the version, but serve no request at this epoch.
     fn sealed_homes(&self) -> Vec<NodeId> {
-        let missed =
-            self.quorum.verdict() == Verdict::Missed && !self.context.time_left().is_zero();
-        if missed { self.quorum.uncounted().collect() } else { Vec::new() }
+        let starts_over = match self.quorum.verdict() {
+            Verdict::Missed => true,
+            // A get of the next replicas could miss a write that too few home replicas have.
+            Verdict::Met => self.quorum.got().homes < self.need.replicas && self.has_moved(),
+            Verdict::Waiting => false,
+        };
+        if starts_over && !self.context.time_left().is_zero() {
+            self.quorum.uncounted().collect()
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn has_moved(&self) -> bool {
+        self.core.partitions.members(self.key.partition).epoch != self.context.members.epoch
     }
 
     fn ask_home(&mut self, home: NodeId) {
