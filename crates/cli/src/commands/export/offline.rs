@@ -90,10 +90,12 @@ pub(super) fn incomplete(keys: u64, reason: &str) -> CliError {
 /// The temporary folder that a store needs, and a snapshot does not. A container may have no place
 /// for such folders; then it is beside the store.
 fn scratch_for(store: &Path) -> Result<TempDir, CliError> {
-    let beside = |error| tempfile::tempdir_in(store.join("..")).map_err(|_| error);
-    tempfile::tempdir()
-        .or_else(beside)
-        .map_err(CliError::file("write to", tempfile::env::temp_dir()))
+    let mut options = tempfile::Builder::new();
+    // The folder gets a copy of the store's journals, with their keys and values.
+    #[cfg(unix)]
+    options.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    let beside = |error| options.tempdir_in(store.join("..")).map_err(|_| error);
+    options.tempdir().or_else(beside).map_err(CliError::file("write to", tempfile::env::temp_dir()))
 }
 
 /// Takes a bucket, a key and its state.
@@ -148,4 +150,18 @@ pub(crate) fn write_end(
     }
     writeln!(out, "{end}")?;
     Ok(out.flush()?)
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    #[test]
+    fn scratch_is_closed_to_other_users() {
+        let store = tempfile::tempdir().unwrap();
+        let scratch = scratch_for(store.path()).unwrap();
+        assert_eq!(scratch.path().metadata().unwrap().mode() & 0o777, 0o700);
+    }
 }
