@@ -337,7 +337,11 @@ fn needs_tls() -> String {
 /// Ends a connection to a private listener, without reading a request.
 async fn refuse_other_user(tcp: TcpStream, protocol: Option<Arc<dyn Protocol>>, mut place: Place) {
     let detail = "this port serves only the user that has started it";
-    let advice = "Run the client as that user.";
+    let advice = if cfg!(target_os = "linux") {
+        "Run the client as that user."
+    } else {
+        "Only Linux tells the user of a connection, so all clients are refused. Use `dyn` instead."
+    };
     let answer = match protocol {
         Some(protocol) => protocol.is_private().to_owned(),
         None => last_answer(&Problem::new(StatusCode::FORBIDDEN, "forbidden", detail, advice)),

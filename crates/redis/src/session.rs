@@ -84,7 +84,11 @@ impl Protocol for Redis {
     }
 
     fn is_private(&self) -> &'static str {
-        "-DENIED this port serves only the user that has started it: run the client as that user\r\n"
+        if cfg!(target_os = "linux") {
+            "-DENIED this port serves only the user that has started it: run the client as that user\r\n"
+        } else {
+            "-DENIED this port serves only the user that has started it, and only Linux tells the user of a connection: use dyn instead\r\n"
+        }
     }
 }
 

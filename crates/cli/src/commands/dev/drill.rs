@@ -102,12 +102,34 @@ impl Drill {
 
     pub(super) fn describe(&self) {
         output::note(format_args!(
-            "this is a copy of cluster {} as of {}: its ports serve only your user",
+            "this is a copy of cluster {} as of {}: {}",
             text::printable(&self.cluster),
-            text::utc(self.time_ms)
+            text::utc(self.time_ms),
+            ports_on(std::env::consts::OS)
         ));
         if let Some(reason) = &self.reason {
             output::note(format_args!("warning: the copy is not complete: {reason}"));
         }
+    }
+}
+
+/// Says which clients the ports of a copy serve. Only Linux tells the user of a connection.
+fn ports_on(system: &str) -> &'static str {
+    if system == "linux" {
+        "its ports serve only your user"
+    } else {
+        "this system does not tell the user of a connection, so the ports for HTTP, gRPC and Redis refuse all clients, also the console and the subcommands of `dyn dev`. The other commands of `dyn` and the Rust client work"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_systems_learn_what_works() {
+        assert!(ports_on("linux").contains("only your user"));
+        let told = ports_on("macos");
+        assert!(told.contains("refuse all clients") && told.contains("commands of `dyn`"));
     }
 }
