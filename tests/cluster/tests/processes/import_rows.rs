@@ -300,12 +300,16 @@ fn export_without_its_summary_is_incomplete() {
 fn scan_is_complete_with_all_its_pages() {
     // A plus marks the pages which say that more rows follow.
     for (names, code) in [
-        ("p8+ p9+ p10", 0),
-        ("p09+ p10", 0),
+        ("p1+ p2+ p3+ p4+ p5+ p6+ p7+ p8+ p9+ p10", 0),
+        ("p01+ p02+ p03+ p04+ p05+ p06+ p07+ p08+ p09+ p10", 0),
+        ("p0+ p1", 0),
+        ("scan-20310304", 0),
         ("first+ last", 0),
         ("s1-p1+ s1-p2 s2-p1", 0),
         ("p1+ p2+", 5),
         ("p1+ p3", 5),
+        ("p2+ p3", 5),
+        ("s1-p1+ s1-p2 s2-p2+ s2-p3", 5),
         ("first+ second+", 5),
         ("s1-p1+ s2-p1+ s2-p2", 5),
     ] {

@@ -29,6 +29,23 @@ impl Pages {
 
     /// Why the files lack rows.
     pub(super) fn missing(&self) -> Option<String> {
+        self.missing_next().or_else(|| self.missing_previous())
+    }
+
+    /// A series begins with 0 or 1. A file that says nothing of further rows may be no page at all,
+    /// and its number may be a date.
+    fn missing_previous(&self) -> Option<String> {
+        let name = self.continued.iter().find(|name| {
+            numbered(name).is_some_and(|(before, after, at)| {
+                at > 1 && !self.numbered.contains(&(before, after, at - 1))
+            })
+        })?;
+        Some(format!(
+            "the page before {name} is missing: add it, and number the files from 1, as in page-1.json and page-2.json"
+        ))
+    }
+
+    fn missing_next(&self) -> Option<String> {
         let name = self.continued.iter().find(|name| match numbered(name) {
             Some((before, after, at)) => !self.numbered.contains(&(before, after, at + 1)),
             None => !self.has_last,
