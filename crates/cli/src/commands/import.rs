@@ -23,7 +23,7 @@ use crate::import::rows::{Manifests, Rows};
 use crate::import::source::{Content, Opened, Source};
 use crate::import::tally::{Imported, Tally};
 use crate::import::write::Writer;
-use crate::import::{Entry, ItemError, Items, Target, backup, preview, properties};
+use crate::import::{Entry, ItemError, Items, Target, backup, lock, preview, properties};
 use crate::signals::Stop;
 use crate::{output, text};
 
@@ -123,6 +123,7 @@ impl Import {
             let items = items(Target::of_export(self.bucket.clone())).map_err(read())?;
             return preview::run(items, self.json);
         }
+        let _lock = lock::take(&self.path).map_err(CliError::file("lock", &self.path))?;
         let (header, is_export) = (header.as_ref(), header.is_some());
         block_on(async {
             let client = self.connection.client().await?;

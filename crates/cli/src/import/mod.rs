@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod format;
+pub(crate) mod lock;
 pub(crate) mod ndjson;
 pub(crate) mod origin;
 pub(crate) mod packed;

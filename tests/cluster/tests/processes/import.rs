@@ -136,6 +136,16 @@ fn copy_keeps_properties_or_says_why_not() {
 }
 
 #[test]
+fn simultaneous_imports_count_once() {
+    let fleet = Fleet::start();
+    sh(&fleet, "for key in $(seq 20); do dyn counter add views/$key 5; done; dyn export > in");
+    let import = "dyn import in --bucket copy";
+    sh(&fleet, &format!("{import} & {import}; wait $!"));
+    let sums = sh(&fleet, "dyn ls copy | dyn get --stdin | cut -f 3");
+    assert_eq!(sums, "5\n".repeat(20));
+}
+
+#[test]
 fn later_export_wins_or_the_import_fails() {
     let from = Fleet::start();
     let to = Fleet::start();
