@@ -22,7 +22,30 @@ const LINKS_MAX: usize = 40;
 
 /// Like [`write()`], for a path that the user has named: `-` is stdout.
 pub(crate) fn output(path: &Path, bytes: &[u8], access: Access) -> Result<(), CliError> {
-    if is_stdout(path) { crate::output::data(bytes) } else { write(path, bytes, access) }
+    if is_stdout(path) { print(bytes, access) } else { write(path, bytes, access) }
+}
+
+/// Writes to stdout, which the shell may have redirected to a file.
+pub(crate) fn print(bytes: &[u8], access: Access) -> Result<(), CliError> {
+    #[cfg(unix)]
+    std::os::fd::AsFd::as_fd(&io::stdout())
+        .try_clone_to_owned()
+        .and_then(|stdout| protect_redirected(&stdout.into(), access))
+        .map_err(CliError::file("keep other users from reading", "standard output"))?;
+    crate::output::data(bytes)
+}
+
+/// With the usual umask, the shell's `>` creates a file that every user can read. A file that only
+/// a group can read was set up on purpose, and keeps its mode.
+#[cfg(unix)]
+fn protect_redirected(file: &fs::File, access: Access) -> io::Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+    let metadata = file.metadata()?;
+    let is_open_to_all = metadata.permissions().mode() & 0o004 != 0;
+    if access == Access::Private && metadata.is_file() && is_open_to_all {
+        file.set_permissions(PermissionsExt::from_mode(0o600))?;
+    }
+    Ok(())
 }
 
 pub(crate) fn is_stdout(path: &Path) -> bool {
@@ -63,7 +86,10 @@ fn write_io(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
     };
     let is_regular = old.as_ref().is_none_or(fs::Metadata::is_file);
     let Some(path) = behind_links(path)?.filter(|_| is_regular) else {
-        return fs::File::options().write(true).append(is_regular).open(path)?.write_all(bytes);
+        let mut file = fs::File::options().write(true).append(is_regular).open(path)?;
+        #[cfg(unix)]
+        protect_redirected(&file, access)?;
+        return file.write_all(bytes);
     };
     let folder = folder_of(&path);
     dynkv_node::create_dir_durably(folder)?;

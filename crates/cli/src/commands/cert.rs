@@ -305,7 +305,7 @@ impl Token {
             PeerName::client(ca.cluster(), &self.name, self.role)?.limited_to(self.bucket)?;
         let token = ca.token(&name, Validity::lasting(self.days))?;
         note_expiry(&token, None);
-        output::line(token)
+        files::print(format!("{token}\n").as_bytes(), Access::Private)
     }
 }
 

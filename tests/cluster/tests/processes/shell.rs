@@ -106,6 +106,23 @@ fn text_names_no_file() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn redirected_credentials_are_private() {
+    let home = tempfile::tempdir().unwrap();
+    let script = r#"umask 022
+        "$0" cert ca --cluster shop --dir ca > paths
+        "$0" cert token a --role reader --ca ca > token
+        "$0" cert client a --role reader --ca ca --seed 127.0.0.1:1 --out - > dash
+        "$0" cert client a --role reader --ca ca --seed 127.0.0.1:1 --out /dev/stdout --force > device
+        touch shared; chmod 640 shared
+        "$0" cert token a --role reader --ca ca > shared
+        find paths token dash device shared -size +0 -printf '%p %m\n'"#;
+    let mut shell = command("sh", home.path());
+    let modes = process::run(shell.current_dir(home.path()).args(["-ec", script, DYN])).ok();
+    assert_eq!(modes, "paths 644\ntoken 600\ndash 600\ndevice 600\nshared 640\n");
+}
+
+#[test]
 fn many_keys_stay_in_their_bucket() {
     let fleet = Fleet::start();
     sh(&fleet, "dyn put cache/users/1 a; dyn put cache/bare b; dyn put users/1 c");
