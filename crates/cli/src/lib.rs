@@ -6,6 +6,7 @@ mod authority;
 mod bench;
 mod commands;
 mod connection;
+mod context;
 mod cores;
 mod daemon;
 mod dev;

@@ -6,7 +6,6 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use dynkv_client::proto::CONTEXT_BYTES_MAX;
 use thiserror::Error;
 
 use crate::text::{bytes, quoted};
@@ -92,18 +91,6 @@ pub(crate) enum ValueError {
         bytes(*.limit)
     )]
     TooLarge { what: String, bucket: String, limit: u64 },
-}
-
-/// The argument of `--context`. The context of a large map is too long for a command line, so
-/// `@FILE` stands for the content of a file.
-pub(crate) fn context_text(argument: &str) -> Result<String, String> {
-    let Some(path) = argument.strip_prefix('@') else { return Ok(argument.into()) };
-    // Longer than the text of any context, so the parser refuses a file that is cut off here.
-    let limit = 2 * CONTEXT_BYTES_MAX as u64;
-    let text = File::open(path).and_then(|file| io::read_to_string(file.take(limit)));
-    text.map_err(|error| {
-        format!("cannot read {path} ({error}): check the path and its permissions")
-    })
 }
 
 /// An open source.

@@ -8,12 +8,12 @@ use dynkv_client::{Context, Trace};
 use crate::address::Address;
 use crate::commands::put::{note_duplicate, print_failure, replace};
 use crate::connection::block_on;
+use crate::context::ContextArgument;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::keys::{Keys, Outcome};
 use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum, with_quorum};
 use crate::trace::{self, TraceOption};
-use crate::value::context_text;
 use crate::{json, output, text};
 
 /// Delete keys
@@ -28,10 +28,8 @@ use crate::{json, output, text};
 pub(crate) struct Delete {
     #[command(flatten)]
     keys: Keys,
-    /// Delete exactly what this context covers; `get --json` and `put --json` print it. @FILE
-    /// reads it from a file
-    #[arg(long, value_name = "TOKEN", value_parser = context_text)]
-    context: Option<String>,
+    #[command(flatten)]
+    context: ContextArgument,
     /// Delete only if the key is unchanged since the `get --json` that printed this tag; otherwise
     /// the exit code is 8
     #[arg(long, value_name = "TAG", value_parser = parse_tag)]
@@ -53,7 +51,7 @@ impl Delete {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         let trace = self.trace.start();
         let of_one = [
-            ("--context", self.context.is_some()),
+            ("--context", self.context.is_given()),
             ("--if-tag", self.if_tag.is_some()),
             ("--trace", trace.is_some()),
         ];
@@ -66,7 +64,7 @@ impl Delete {
     }
 
     fn run_one(&self, address: &Address, trace: Option<Trace>) -> Result<Exit, CliError> {
-        let given: Option<Context> = self.context.as_deref().map(str::parse).transpose()?;
+        let given: Option<Context> = self.context.read()?;
         let ended = block_on(async {
             let client = self.connection.client().await?;
             let mut delete = client.delete(&address.bucket, address.key.clone());

@@ -8,11 +8,12 @@ use serde_json::{Value, json};
 use crate::address::Address;
 use crate::commands::get::check_absent;
 use crate::connection::block_on;
+use crate::context::ContextArgument;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::expiry::{self, MapLifetime};
 use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum, with_quorum};
-use crate::value::{ValueArgument, context_text};
+use crate::value::ValueArgument;
 use crate::{fields, json, output, text};
 
 /// Read and change maps and sets, which the store merges
@@ -112,10 +113,8 @@ impl Target {
 struct Change {
     #[command(flatten)]
     target: Target,
-    /// Replace only what this context covers; `map get --json` prints it. @FILE reads it from a
-    /// file [default: read the map]
-    #[arg(long, value_name = "TOKEN", value_parser = context_text)]
-    context: Option<String>,
+    #[command(flatten)]
+    context: ContextArgument,
     /// Repeat a change whose outcome is unknown, so that it takes effect once. Changes other than
     /// increments need the same --context
     #[arg(long, value_name = "ID", value_parser = parse_id)]
@@ -196,7 +195,7 @@ impl Change {
         edit: impl FnOnce(ChangeMap, (&str, u64)) -> Result<ChangeMap, CliError>,
     ) -> Result<Exit, CliError> {
         let address = self.target.address()?;
-        let context: Option<MapContext> = self.context.as_deref().map(str::parse).transpose()?;
+        let context: Option<MapContext> = self.context.read()?;
         let stored = block_on(async {
             let client = self.target.connection.client().await?;
             let limit = client.view().buckets().get(&address.bucket).value_bytes_max;

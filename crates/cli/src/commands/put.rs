@@ -7,11 +7,12 @@ use dynkv_client::{Context, Error, Replace, ReplaceError, Stored};
 
 use crate::address::Address;
 use crate::connection::block_on;
+use crate::context::ContextArgument;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum, with_quorum};
 use crate::trace::{self, TraceOption};
-use crate::value::{ValueArgument, context_text};
+use crate::value::ValueArgument;
 use crate::{json, output, text};
 
 /// Write a value
@@ -29,12 +30,10 @@ pub(crate) struct Put {
     key: String,
     #[command(flatten)]
     pub(crate) value: ValueArgument,
-    /// Replace exactly what this context covers; `get --json` and `put --json` print it. @FILE
-    /// reads it from a file
-    #[arg(long, value_name = "TOKEN", value_parser = context_text, conflicts_with = "blind")]
-    context: Option<String>,
+    #[command(flatten)]
+    context: ContextArgument,
     /// Do not read the key first: the value becomes a sibling of the existing values
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["context", "context_file"])]
     blind: bool,
     /// Write only if the key has no value
     #[arg(long, conflicts_with_all = ["blind", "if_tag"])]
@@ -75,7 +74,7 @@ impl Put {
     }
 
     fn write(&self, address: &Address) -> Result<Exit, CliError> {
-        let given: Option<Context> = self.context.as_deref().map(str::parse).transpose()?;
+        let given: Option<Context> = self.context.read()?;
         let source = self.value.open()?;
         let trace = self.trace.start();
         let ended = block_on(async {

@@ -53,11 +53,11 @@ fn long_context_is_read_from_a_file() {
     assert!(fs::metadata(fleet.path("of-map")).unwrap().len() > 700_000);
     let (of_map, of_key) = (fleet.text("of-map"), fleet.text("of-key"));
     run(&format!("map increment b/k {} 5", field(0))).ok();
-    run(&format!("map assign b/k {} 100 --context @{of_map}", field(0))).ok();
-    run(&format!("map clear b/k --context @{of_map}")).ok();
-    run(&format!("delete b/k --context @{of_key}")).ok();
+    run(&format!("map assign b/k {} 100 --context-file {of_map}", field(0))).ok();
+    run(&format!("map clear b/k --context-file {of_map}")).ok();
+    run(&format!("delete b/k --context-file {of_key}")).ok();
     assert_eq!(run("map get b/k").ok(), format!("{}\t105\n", field(0)));
-    run("put b/other v --context @missing").fails(2, "cannot read missing");
+    run("put b/other v --context-file missing").fails(2, "cannot read missing");
 }
 
 #[test]

@@ -106,6 +106,33 @@ fn text_names_no_file() {
 }
 
 #[test]
+fn context_names_no_file() {
+    let fleet = Fleet::start();
+    let writes = [
+        ("put b/k old", "get b/k", "put b/k new"),
+        ("put b/gone old", "get b/gone", "delete b/gone"),
+        ("map assign b/m f old", "map get b/m", "map assign b/m f new"),
+    ];
+    for (create, read, write) in writes {
+        sh(&fleet, &format!("dyn {create} -w 3"));
+        let state: Value =
+            serde_json::from_str(&sh(&fleet, &format!("dyn {read} --json"))).unwrap();
+        fs::write(fleet.path("saved"), state["context"].as_str().unwrap()).unwrap();
+        for text in ["@saved", "@missing"] {
+            let script = format!("dyn {write} --context {text} 2>&1 || echo $?; dyn {read}");
+            let told = sh(&fleet, &script);
+            assert!(told.contains("--context-file FILE") && told.contains("\n2\n"), "{told}");
+            assert!(told.trim_end().ends_with("old"), "{told}");
+        }
+        sh(&fleet, &format!("dyn {write} --context-file saved -w 3"));
+    }
+    assert_eq!(sh(&fleet, "dyn get b/k b/gone b/m || echo $?"), "b/k\tnew\nb/m\tf\tnew\n1\n");
+    run(&fleet, "put b/k v --context-file missing").fails(2, "cannot read missing");
+    run(&fleet, "put b/k v --context-file saved --blind").fails(2, "--blind");
+    run(&fleet, "delete b/k b/m --context-file saved").fails(2, "--context");
+}
+
+#[test]
 #[cfg(target_os = "linux")]
 fn redirected_credentials_are_private() {
     let home = tempfile::tempdir().unwrap();
