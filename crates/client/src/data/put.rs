@@ -21,7 +21,6 @@ use tracing::Instrument;
 use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::calls::request::{Answer, Routing, Target, read_reply};
 use crate::data::key::check_key;
-use crate::data::replace::delete_all;
 use crate::inner::{Inner, deadline};
 use crate::{Context, Error, Fetched, Trace};
 
@@ -316,15 +315,6 @@ macro_rules! write_settings {
             }
         }
 
-        impl IntoFuture for $type {
-            type Output = Result<Stored, Error>;
-            type IntoFuture = Pin<Box<dyn Future<Output = Result<Stored, Error>> + Send>>;
-
-            fn into_future(self) -> Self::IntoFuture {
-                Box::pin(self.run())
-            }
-        }
-
         impl fmt::Debug for $type {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.debug_struct(stringify!($type))
@@ -363,13 +353,18 @@ pub struct Put(pub(crate) Write);
 
 write_settings!(Put);
 
+impl IntoFuture for Put {
+    type Output = Result<Stored, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.0.run())
+    }
+}
+
 impl Put {
     pub(crate) fn new(inner: Arc<Inner>, bucket: String, key: Bytes, value: Bytes) -> Put {
         Put(Write::new(inner, bucket, key, value, false))
-    }
-
-    fn run(self) -> impl Future<Output = Result<Stored, Error>> {
-        self.0.run()
     }
 
     /// Writes only if the key has no value. See [`if_unchanged`](Put::if_unchanged).
@@ -427,11 +422,6 @@ write_settings!(Delete);
 impl Delete {
     pub(crate) fn new(inner: Arc<Inner>, bucket: String, key: Bytes) -> Delete {
         Delete(Write::new(inner, bucket, key, Bytes::new(), true))
-    }
-
-    async fn run(self) -> Result<Stored, Error> {
-        let names_values = self.0.context.is_some() || self.0.if_tag.is_some();
-        if names_values { self.0.run().await } else { Box::pin(delete_all(self.0)).await }
     }
 
     /// Sends the delete to the replica that takes the key's increments. An increment then counts

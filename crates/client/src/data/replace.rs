@@ -234,8 +234,18 @@ impl Replace {
     }
 }
 
+impl IntoFuture for Delete {
+    type Output = Result<Stored, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let names_values = self.0.context.is_some() || self.0.if_tag.is_some();
+        if names_values { Box::pin(self.0.run()) } else { Box::pin(delete_all(self.0)) }
+    }
+}
+
 /// Carries out a delete that has neither a context nor a tag.
-pub(crate) async fn delete_all(write: Write) -> Result<Stored, Error> {
+async fn delete_all(write: Write) -> Result<Stored, Error> {
     let repeated = write.put_id.filter(|_| write.retry);
     match (Replace { needs_value: false, ..Replace::new(write) }).await {
         Ok(replaced) => Ok(replaced.stored),

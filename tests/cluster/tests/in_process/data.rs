@@ -5,7 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_client::{Client, Fetched, Next};
 use dynkv_net::Role;
-use dynkv_proto::{BucketTtl, ChangeId, ELEMENTS_MAX, FailureCode, Lifetime, Outcome, WarningKind};
+use dynkv_proto::{
+    BucketOneLife, BucketTtl, ChangeId, ELEMENTS_MAX, FailureCode, Lifetime, Outcome, WarningKind,
+};
 use dynkv_tests::{
     cluster::{Cluster, id},
     peer,
@@ -283,8 +285,9 @@ async fn update_keeps_the_metadata_and_life_of_all_siblings() {
 #[tokio::test]
 async fn change_tells_the_expiry_that_holds() {
     let cluster = Cluster::start(3).await;
-    cluster.set_bucket("one", "one_life=true").await;
-    let client = cluster.client(Role::Writer).await;
+    let client = cluster.client(Role::Admin).await;
+    client.propose(BucketOneLife::new("one", true).to_change(), vec![]).await.unwrap();
+    cluster.wait_until_known(&client).await;
     for bucket in ["b", "one"] {
         assert_eq!(client.count(bucket, "k", 1).await.unwrap().expires_ms, None);
         let long = client.count(bucket, "k", 1).ttl(24 * HOUR).await.unwrap().expires_ms.unwrap();
