@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
 use crate::files::{self, Access};
+use crate::{output, text};
 
 /// The content of a record, which is one line of JSON.
 #[derive(Debug, Serialize, Deserialize)]
@@ -86,7 +87,13 @@ pub(crate) fn for_restore(
     }
     let mut revoked = Vec::new();
     for path in own.as_deref().into_iter().chain(given.filter(|path| *path != "none")) {
-        revoked.extend(read(path, founding)?);
+        let recorded = read(path, founding)?;
+        output::note(format_args!(
+            "{} has {}: any that another operator has made since are not restored",
+            path.display(),
+            text::count(recorded.len() as u64, "revocation")
+        ));
+        revoked.extend(recorded);
     }
     Ok(revoked)
 }

@@ -401,7 +401,8 @@ impl Put {
 /// A delete writes a tombstone under the same rules as a [`Put`] writes a value, so its outcome can
 /// be unknown. It removes the versions that its [context](Delete::context) covers. Without a
 /// context or a tag, it first reads the key, and removes all that it finds. It also succeeds if the
-/// key is absent, unlike [`replacing`](Delete::replacing).
+/// key is absent, unlike [`replacing`](Delete::replacing). Its [repetition](Delete::retry_of) reads
+/// again, and may remove a later value. To avoid that, repeat it with a context.
 ///
 /// ```no_run
 /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {

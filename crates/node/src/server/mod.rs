@@ -458,10 +458,10 @@ impl Server {
                 snapshots::handle(&self.snapshots, &self.redundancy, frame, responder);
             },
             RECONFIG_PREPARE, Replicate => {
-                let layouts = frame.body.first_chunk().copied().map_or(0, u32::from_be_bytes);
+                let body = frame.body.clone();
                 let from = sender();
                 spawned(&self.reconfig, frame, responder, |reconfig, request| async move {
-                    reconfig.answer_prepare(from?, request, layouts).await.map(bare)
+                    reconfig.answer_prepare(from?, request, &body).await.map(bare)
                 });
             },
             RECONFIG_ACCEPT, Replicate => {

@@ -143,7 +143,8 @@ pub(super) enum OwnCopy {
 /// it waits for the remaining home replicas.
 ///
 /// If the quorum is missed because home replicas are sealed, the request starts over with the next
-/// members of the partition: acknowledgements of several epochs do not form a quorum.
+/// members of the partition: acknowledgements of several epochs do not form a quorum. A sloppy
+/// write is also sent to those members if they are known by its end, but is done in any case.
 #[expect(clippy::too_many_arguments, reason = "each is a different part of one put")]
 pub(super) async fn replicate(
     core: &Core,
@@ -157,13 +158,19 @@ pub(super) async fn replicate(
 ) {
     answer.note_state(&local.stamped.state);
     let mut need = Need { replicas: properties.w, durable: properties.dw, homes: properties.pw };
+    // The acknowledgements of an earlier epoch, if they have met the quorum.
+    let mut met = None;
     let mut replication = loop {
         let mut replication = Replication::begin(core, &context, key, local, need);
-        replication.until_decided().await;
-        let sealed = replication.sealed_homes();
-        if sealed.is_empty() {
+        replication.until_decided(met.is_some()).await;
+        let was_met = met.is_some();
+        if replication.quorum.verdict() == Verdict::Met {
+            met = Some(replication.quorum.got());
+        }
+        if was_met || !replication.starts_over() {
             break replication;
         }
+        let sealed = replication.quorum.uncounted().collect();
         // A new epoch needs the whole quorum: earlier acknowledgements do not count.
         local = replication.restart();
         let was_majority = usize::from(need.homes) >= majority(context.members.homes.len());
@@ -175,17 +182,18 @@ pub(super) async fn replicate(
             need.durable = if need.durable > 0 { need.durable.max(need.homes) } else { 0 };
         }
     };
-    let got = replication.quorum.got();
-    match replication.quorum.verdict() {
-        Verdict::Met => {
+    match met {
+        Some(got) => {
             context.note_outcome(core.cluster.me.id, &replication.quorum, "nodes have the version");
             if got.homes < got.replicas {
                 core.metrics.puts_sloppy.inc();
             }
             answer.end(RequestOutcome::Done, reply(got));
         }
-        Verdict::Missed => answer.failed(&replication.missed(FailureCode::Quorum)),
-        Verdict::Waiting => answer.failed(&replication.missed(FailureCode::Timeout)),
+        None if replication.quorum.verdict() == Verdict::Missed => {
+            answer.failed(&replication.missed(FailureCode::Quorum));
+        }
+        None => answer.failed(&replication.missed(FailureCode::Timeout)),
     }
     // Keep the permit while there is no room for states that slow home replicas still lack. This
     // delays further puts, so that the slow replicas can catch up. If a replica does not answer at
@@ -347,20 +355,16 @@ impl<'a> Replication<'a> {
         }
     }
 
-    /// The sealed home replicas, if the write should start over and has the time. They have stored
-    /// the version, but serve no request at this epoch.
-    fn sealed_homes(&self) -> Vec<NodeId> {
-        let starts_over = match self.quorum.verdict() {
-            Verdict::Missed => true,
+    /// Whether the write should go to the next members of its partition, and has the time.
+    fn starts_over(&self) -> bool {
+        let can_gain = match self.quorum.verdict() {
+            // Sealed home replicas have stored the version, but serve no request at this epoch.
+            Verdict::Missed => self.quorum.uncounted().next().is_some(),
             // A get of the next replicas could miss a write that too few home replicas have.
             Verdict::Met => self.quorum.got().homes < self.need.replicas && self.has_moved(),
             Verdict::Waiting => false,
         };
-        if starts_over && !self.context.time_left().is_zero() {
-            self.quorum.uncounted().collect()
-        } else {
-            Vec::new()
-        }
+        can_gain && !self.context.time_left().is_zero()
     }
 
     fn has_moved(&self) -> bool {
@@ -433,8 +437,8 @@ impl<'a> Replication<'a> {
     }
 
     /// Waits until the quorum is met or missed, or the deadline has passed. Replaces home replicas
-    /// that are silent or hang.
-    async fn until_decided(&mut self) -> Need {
+    /// that are silent or hang. A write that `is_done` already waits for no late replica.
+    async fn until_decided(&mut self, is_done: bool) {
         let (core, context, key) = (self.core, self.context, self.key);
         let begun = Instant::now();
         let late_at = begun + late_after(core, context, self.version.stamped.state.len());
@@ -444,7 +448,7 @@ impl<'a> Replication<'a> {
         let mut cut_off = OptionFuture::from(cut_off);
         // One timer is enough: `late_at` comes before the deadline.
         let mut timer = pin!(tokio::time::sleep_until(late_at));
-        while self.quorum.verdict() == Verdict::Waiting
+        while self.quorum.verdict() == Verdict::Waiting && !(is_done && is_late)
             || !is_late && (self.awaits_home() || self.awaits_other_host())
         {
             tokio::select! {
@@ -470,7 +474,6 @@ impl<'a> Replication<'a> {
             }
         }
         self.answered = true;
-        self.quorum.got()
     }
 
     /// Whether a hint has completed the quorum, while a near home replica may still answer. That

@@ -17,9 +17,11 @@ impl Reconfiguration {
         &self,
         proposer: NodeId,
         request: ReconfigPrepare,
-        layouts: u32,
+        body: &[u8],
     ) -> Result<ReconfigPrepareReply, Failure> {
         let core = &self.core;
+        let layouts = body.first_chunk().copied().map_or(0, u32::from_be_bytes);
+        let is_move = body.get(size_of::<u32>()) == Some(&1);
         let ReconfigPrepare { partition, epoch, ballot, replaced, all_members } = request;
         check_layouts(core, layouts)?;
         if !knows_disks(core, &replaced) {
@@ -29,7 +31,11 @@ impl Reconfiguration {
         }
         let view = core.cluster.view();
         let members = core.partitions.members(PartitionId(partition));
-        if members.epoch == epoch && sick::passed_over(core, &view, &members).contains(&proposer) {
+        // No other replica would end a seal that the proposer has given only itself.
+        if is_move
+            && members.epoch == epoch
+            && sick::passed_over(core, &view, &members).contains(&proposer)
+        {
             let message = format!("node {proposer} hardly reacts, so another replica proposes");
             return Err(Failure::not_done(FailureCode::Stale, message));
         }

@@ -202,7 +202,8 @@ impl Proposal<'_> {
             let sealed: Vec<NodeId> = voted.iter().filter(is_replica).copied().collect();
             all_members.is_none() && freshness.may_choose(&sealed, gone.nodes.len())
         };
-        let frame = Frame::new(&request, view.layouts.to_be_bytes().to_vec().into());
+        let body = [&view.layouts.to_be_bytes()[..], &[u8::from(*is_move)]].concat();
+        let frame = Frame::new(&request, body.into());
         let votes = self.ask(frame, own, |reply: ReconfigPrepareReply| reply.vote, suffices).await;
         let mut promises = Promises { sealed: Vec::new(), accepted: None };
         let me = core.cluster.me.id;
