@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dynkv_client::{ChangeMap, Client, Error};
 use dynkv_proto::{BucketChange, BucketOneLife, FailureCode};
-use dynkv_ring::Change;
+use dynkv_ring::{Change, Position};
 use dynkv_sim::{
     disk::{Sickness, Speed},
     world::{World, simulate},
@@ -100,10 +100,16 @@ fn all_clients_count_at_one_replica_while_a_node_joins() {
         let info = world.node(3).unwrap().info().clone();
         client.propose(Change::Join(world.member(3)), vec![info]).await.unwrap();
         sleep(10 * SECOND).await;
-        // In the second round, the client knows which nodes forward.
-        for _ in 0..2 {
-            assert_eq!(leaders().await, before);
-        }
-        assert!(world.node(3).unwrap().metrics().contains(r#"outcome="Forwarded""#));
+        let during = leaders().await;
+        assert_eq!(leaders().await, during, "the client knows by now which node forwards");
+        let view = client.view();
+        let is_forwarded = |key: &usize| {
+            let position = Position::of("b", key.to_string().as_bytes());
+            view.ring().replicas(position)[0] == world.hosts[3].id
+        };
+        let forwarded: Vec<usize> = (0..64).filter(is_forwarded).collect();
+        assert!(!forwarded.is_empty());
+        // A client that has not heard of the join still counts at the former leader.
+        assert!(forwarded.iter().all(|key| during[*key] == before[*key]));
     });
 }

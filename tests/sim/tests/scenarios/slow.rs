@@ -50,7 +50,7 @@ fn quick_hint_does_not_replace_a_slower_home_replica() {
             for _ in 0..20 {
                 assert_eq!(client.put("b", "k", "new").replacing().await.unwrap().stored.homes, 2);
             }
-            assert!(world.counters()["hints_stored"] > 0);
+            assert!(world.counters()["hints_kept"] > 0);
         });
     }
 }

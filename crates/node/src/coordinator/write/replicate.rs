@@ -476,17 +476,19 @@ impl<'a> Replication<'a> {
         self.answered = true;
     }
 
-    /// Whether a hint has completed the quorum, while a near home replica may still answer. That
-    /// one is worth the usual wait: a read of home replicas does not see the hint.
+    /// Whether a hint has completed the quorum, which near home replicas may still meet by
+    /// themselves. They are worth the usual wait: a read of home replicas does not see the hint.
     fn awaits_home(&self) -> bool {
         let peers = &self.core.peers;
         let may_answer_soon = |node: NodeId| {
             node == self.core.cluster.me.id
                 || !peers.is_failing(node) && peers.travel_time([node].into_iter()).is_zero()
         };
+        let lacking = usize::from(self.need.replicas.saturating_sub(self.quorum.got().homes));
+        let awaited = self.quorum.outstanding().filter(|it| it.node == it.slot);
         self.quorum.verdict() == Verdict::Met
-            && self.quorum.got().homes < self.need.replicas
-            && self.quorum.outstanding().any(|it| it.node == it.slot && may_answer_soon(it.node))
+            && lacking > 0
+            && awaited.filter(|it| may_answer_soon(it.node)).count() >= lacking
     }
 
     /// Whether a fallback has acknowledged on the host of another copy, while a node on a further
