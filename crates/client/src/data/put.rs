@@ -355,7 +355,7 @@ write_settings!(Put);
 
 impl IntoFuture for Put {
     type Output = Result<Stored, Error>;
-    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Result<Stored, Error>> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(self.0.run())

@@ -236,7 +236,7 @@ impl Replace {
 
 impl IntoFuture for Delete {
     type Output = Result<Stored, Error>;
-    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Result<Stored, Error>> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
         let names_values = self.0.context.is_some() || self.0.if_tag.is_some();
