@@ -86,7 +86,7 @@ pub(crate) fn for_restore(
         )));
     }
     let mut revoked = Vec::new();
-    for path in own.as_deref().into_iter().chain(given.filter(|path| *path != "none")) {
+    for path in own.as_deref().into_iter().chain(given.filter(|path| *path != Path::new("none"))) {
         let recorded = read(path, founding)?;
         output::note(format_args!(
             "{} has {}: any that another operator has made since are not restored",

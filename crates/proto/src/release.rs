@@ -29,7 +29,9 @@ impl NodeInfo {
     /// # Errors
     /// [`TooOld`].
     pub fn check_release(&self) -> Result<(), TooOld> {
-        if !self.version.is_empty() && numbers(&self.version).lt(numbers(OLDEST_PEER)) {
+        // A client checks this for each request, so the usual version is not parsed.
+        let is_other = self.version != VERSION && !self.version.is_empty();
+        if is_other && numbers(&self.version).lt(numbers(OLDEST_PEER)) {
             return Err(TooOld { node: self.id, version: self.version.clone() });
         }
         Ok(())

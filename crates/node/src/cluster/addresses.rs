@@ -19,6 +19,8 @@ pub(crate) struct Addresses {
     me: NodeInfo,
     storage: Arc<dyn Storage>,
     nodes: Mutex<Nodes>,
+    /// Those of `nodes` whose release is too old. Each request looks here, and usually finds none.
+    too_old: Mutex<BTreeMap<NodeId, TooOld>>,
     changed: ChangeNotifier,
 }
 
@@ -44,7 +46,8 @@ impl Addresses {
             me.boot = me.boot.max(own.boot.saturating_add(1));
         }
         let nodes = Mutex::new(BTreeMap::from([(me.id, me.clone())]));
-        let addresses = Addresses { me: me.clone(), storage, nodes, changed };
+        let addresses =
+            Addresses { me: me.clone(), storage, nodes, too_old: Mutex::default(), changed };
         addresses.merge(known);
         Ok(addresses)
     }
@@ -61,7 +64,7 @@ impl Addresses {
 
     /// Checks the release that a node has announced last, also in an earlier run of this one.
     pub(crate) fn check_release(&self, id: &NodeId) -> Result<(), TooOld> {
-        self.lock().get(id).map_or(Ok(()), NodeInfo::check_release)
+        self.too_old.lock().get(id).cloned().map_or(Ok(()), Err)
     }
 
     /// Whether another node has the same address as this one, apart from the port.
@@ -111,6 +114,10 @@ impl Addresses {
                 continue;
             }
             if nodes.get(&other.id).is_none_or(|known| is_newer(known, &other)) {
+                match other.check_release() {
+                    Ok(()) => self.too_old.lock().remove(&other.id),
+                    Err(too_old) => self.too_old.lock().insert(other.id, too_old),
+                };
                 nodes.insert(other.id, other);
                 changed = true;
             }
