@@ -34,6 +34,10 @@ pub async fn check(client: &Client, nodes: &[NodeId]) -> Verdict {
     verdict
         .reasons
         .extend(service(&survey.view, holdings, nodes, &left).find_map(Answer::objection));
+    let undecided = holdings.decides(&left).objection();
+    verdict.warnings.extend(
+        undecided.map(|why| format!("conditional writes may be refused meanwhile, because {why}")),
+    );
     let stale = holdings.has_all_writes(&holdings.buckets(), &left).objection();
     verdict.warnings.extend(stale.map(|why| format!("sloppy reads may be stale meanwhile: {why}")));
     if !verdict.reasons.is_empty() {
@@ -89,10 +93,13 @@ pub async fn outage(client: &Client, nodes: &[NodeId]) -> Option<String> {
     let members = member_ids(&view);
     let holdings = client.holdings(&members, answer_time(client)).await;
     let left = members.into_iter().filter(|node| !nodes.contains(node)).collect();
-    service(&view, &holdings, nodes, &left).find_map(|answer| match answer {
+    let no = |answer| match answer {
         Answer::No(why) => Some(why),
         _ => None,
-    })
+    };
+    let of_conditions =
+        || no(holdings.decides(&left)).map(|why| format!("with a condition, {why}"));
+    service(&view, &holdings, nodes, &left).find_map(no).or_else(of_conditions)
 }
 
 /// For each region of the `absent` nodes, whether the nodes that are `left` serve its clients.

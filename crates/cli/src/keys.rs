@@ -54,24 +54,16 @@ pub(crate) struct Outcome {
     /// Whole lines for stdout.
     lines: String,
     error: Option<String>,
-    /// The key was not found, but may exist.
-    is_in_doubt: bool,
 }
 
 impl Outcome {
     pub(crate) fn new(exit: Exit, lines: String) -> Outcome {
-        Outcome { exit, lines, error: None, is_in_doubt: false }
+        Outcome { exit, lines, error: None }
     }
 
     /// An outcome with only a line on stderr.
     pub(crate) fn note(exit: Exit, text: String) -> Outcome {
-        Outcome { exit, lines: String::new(), error: Some(text), is_in_doubt: false }
-    }
-
-    /// The outcome of a key that was not found, but may exist. Its request has not failed, so any
-    /// number of such keys in a row do not end the command.
-    pub(crate) fn in_doubt(lines: String, text: String) -> Outcome {
-        Outcome { exit: Exit::Unknown, lines, error: Some(text), is_in_doubt: true }
+        Outcome { exit, lines: String::new(), error: Some(text) }
     }
 
     fn failed(address: Option<&Address>, error: &CliError, as_json: bool) -> Outcome {
@@ -88,7 +80,6 @@ impl Outcome {
 struct Tally {
     done: u64,
     absent: u64,
-    in_doubt: u64,
     siblings: u64,
     failed: u64,
     /// The exit code of the worst failure.
@@ -313,11 +304,10 @@ fn print(mut outcomes: mpsc::Receiver<Outcome>) -> io::Result<()> {
 
 impl Tally {
     fn add(&mut self, outcome: &Outcome) {
-        let Outcome { exit, is_in_doubt, .. } = *outcome;
+        let exit = outcome.exit;
         let is_of_cluster = matches!(exit, Exit::Refused | Exit::Unknown | Exit::Connect);
-        self.in_a_row = if is_of_cluster && !is_in_doubt { self.in_a_row + 1 } else { 0 };
+        self.in_a_row = if is_of_cluster { self.in_a_row + 1 } else { 0 };
         match exit {
-            _ if is_in_doubt => self.in_doubt += 1,
             Exit::Ok => self.done += 1,
             Exit::NotFound => self.absent += 1,
             Exit::Siblings => self.siblings += 1,
@@ -331,7 +321,6 @@ impl Tally {
     /// The code of a failure says that nothing was done, so it holds only if all keys have failed.
     fn exit(&self) -> Exit {
         match self.failure {
-            _ if self.in_doubt > 0 => Exit::Unknown,
             Some(exit) if self.done + self.absent + self.siblings == 0 => exit,
             Some(_) => Exit::Unknown,
             None if self.siblings > 0 => Exit::Siblings,
@@ -341,12 +330,8 @@ impl Tally {
     }
 
     fn summary(&self, done: &str) -> String {
-        let others = [
-            (self.absent, "not found"),
-            (self.in_doubt, "may exist"),
-            (self.siblings, "with siblings"),
-            (self.failed, "failed"),
-        ];
+        let others =
+            [(self.absent, "not found"), (self.siblings, "with siblings"), (self.failed, "failed")];
         let others = others.iter().filter(|it| it.0 > 0).map(|(n, what)| format!(", {n} {what}"));
         let rest = if self.is_cut { "; the further keys were not tried" } else { "" };
         format!("{} {done}{}{rest}", text::count(self.done, "key"), String::from_iter(others))
@@ -373,15 +358,6 @@ mod tests {
             outcomes.iter().for_each(|exit| tally.add(&Outcome::new(*exit, String::new())));
             assert_eq!(tally.exit(), expected, "{outcomes:?}");
         }
-    }
-
-    #[test]
-    fn keys_in_doubt_do_not_end_the_command() {
-        let mut tally = Tally::default();
-        tally.add(&Outcome::new(NotFound, String::new()));
-        tally.add(&Outcome::in_doubt(String::new(), String::new()));
-        assert_eq!((tally.exit(), tally.in_a_row), (Unknown, 0));
-        assert_eq!(tally.summary("read"), "0 keys read, 1 not found, 1 may exist");
     }
 
     #[test]

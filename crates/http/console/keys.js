@@ -154,7 +154,6 @@ function summary(redraw) {
     const left = fields
         ? view.read.expires_ms && timeLeft(view.read, view.read.expires_ms)
         : number === 1 && timeLeft(view.read, siblings[0].expires_ms);
-    const mayExist = number === 0 && view.read.home_replicas === 0;
     const text =
         ["This key has no value.", "This key has one value."][number] ??
         `This key has ${number} siblings, which clients wrote at the same time. Merge them below.`;
@@ -162,14 +161,7 @@ function summary(redraw) {
         "div",
         { "aria-live": "polite" },
         h("h3", {}, nameOf(view.read)),
-        mayExist
-            ? h(
-                  "p",
-                  { class: "notice" },
-                  "No value was found, but the key may exist: ",
-                  "none of its home replicas has answered.",
-              )
-            : !fields && h("p", {}, text),
+        !fields && h("p", {}, text),
         // Screen readers would announce each step of the countdown.
         left && h("p", { "aria-live": "off" }, `It ${left}.`),
         isDeleted &&

@@ -26,6 +26,7 @@ pub(crate) const PUT_ID: HeaderName = HeaderName::from_static("dynkv-put-id");
 pub(crate) const TAG: HeaderName = HeaderName::from_static("dynkv-tag");
 
 /// The milliseconds until a value expires.
+pub(crate) const READ_BEFORE: HeaderName = HeaderName::from_static("read-before");
 pub(crate) const TTL_MS: HeaderName = HeaderName::from_static("dynkv-ttl-ms");
 
 /// When a value expires, in milliseconds since 1970.

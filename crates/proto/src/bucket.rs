@@ -11,8 +11,9 @@ use serde::de::IgnoredAny;
 use crate::{
     BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
     BUCKET_TTL_KIND, BucketDeleteWins, BucketError, BucketOneLife, BucketQuorum, BucketQuota,
-    BucketTtl, Conflict, DecodeError, Quorum,
+    BucketTtl, ChosenQuorums, Conflict, DEFAULT_QUORUM_MIN, DecodeError, Features, Quorum,
     array::array,
+    defaults::{UNCHOSEN, default_quorum},
     frame::{from_cbor, to_cbor},
 };
 
@@ -35,12 +36,12 @@ pub const BUCKET_CHANGE_KIND: u16 = Change::FIRST_OTHER_KIND;
 /// The properties of a bucket. Requests can override the quorums.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketProperties {
-    /// The number of replicas that must answer a read, from 1 to `n`. Default: 2.
+    /// The number of replicas that must answer a read, from 1 to `n`. Default: a majority.
     pub r: u8,
-    /// The number of nodes that must acknowledge a write, from 1 to `n`. Default: 2.
+    /// The number of nodes that must acknowledge a write, from 1 to `n`. Default: a majority.
     pub w: u8,
     /// The number of acknowledging nodes that must have the write on disk, from 0 to `w`. Default:
-    /// 1.
+    /// `w`.
     pub dw: u8,
     /// The number of home replicas that must answer a read, from 0 to `r`. Fallbacks, which stand
     /// in for home replicas that are down, do not count. Default: 0.
@@ -68,12 +69,13 @@ pub struct BucketProperties {
     pub require_context: bool,
 }
 
+/// The defaults of a cluster with up to three replicas.
 impl Default for BucketProperties {
     fn default() -> BucketProperties {
         BucketProperties {
-            r: 2,
-            w: 2,
-            dw: 1,
+            r: DEFAULT_QUORUM_MIN,
+            w: DEFAULT_QUORUM_MIN,
+            dw: DEFAULT_QUORUM_MIN,
             pr: 0,
             pw: 0,
             conflict: Conflict::Siblings,
@@ -157,11 +159,12 @@ impl BucketChange {
     /// properties but `conflict`.
     pub fn dropping(bucket: impl Into<String>, n: u8) -> BucketChange {
         let default = BucketProperties::default();
+        let (r, w, dw) = UNCHOSEN;
         BucketChange {
             bucket: bucket.into(),
-            r: Some(default.r.min(n)),
-            w: Some(default.w.min(n)),
-            dw: Some(default.dw),
+            r: Some(r.min(n)),
+            w: Some(w.min(n)),
+            dw: Some(dw),
             pr: Some(default.pr),
             pw: Some(default.pw),
             conflict: None,
@@ -316,6 +319,8 @@ pub struct Buckets {
     set: BTreeMap<String, BucketProperties>,
     /// The properties of all other buckets.
     default: BucketProperties,
+    /// The quorums that operators have chosen in the buckets of `set`.
+    chosen_quorums: BTreeMap<String, ChosenQuorums>,
     /// The default lifetimes, in milliseconds.
     ttls_ms: BTreeMap<String, u64>,
     /// The buckets whose `delete_wins` was ever set, and its present value.
@@ -336,7 +341,11 @@ impl Buckets {
     /// Applies the bucket changes of `membership` in the order of the history. Skips changes that
     /// this version cannot read.
     pub fn fold(membership: &Membership) -> Buckets {
-        let mut buckets = Buckets::default();
+        let level = Features::of_entries(membership.other_entries()).level();
+        let has_regions = !membership.regions().is_empty();
+        let quorum = default_quorum(level, has_regions, membership.replicas());
+        let default = BucketProperties { r: quorum, w: quorum, dw: quorum, ..Default::default() };
+        let mut buckets = Buckets { default, ..Buckets::default() };
         let mut n = membership.founding().map_or(membership.replicas(), |it| it.replicas);
         for entry in membership.other_entries() {
             if let Change::Other { kind: BUCKET_CHANGE_KIND, payload } = entry.change()
@@ -468,7 +477,20 @@ impl Buckets {
 
     fn apply(&mut self, change: &BucketChange) {
         let first = !self.set.contains_key(&change.bucket);
-        change.apply(self.set.entry(change.bucket.clone()).or_default(), first);
+        let properties = self.set.entry(change.bucket.clone()).or_default();
+        change.apply(properties, first);
+        let chosen = self.chosen_quorums.entry(change.bucket.clone()).or_default();
+        *chosen = chosen.after(change);
+        // A default falls with n, but a chosen `pr`, `pw` or `dw` must stay valid.
+        let least_w = properties.pw.max(chosen.dw.unwrap_or(0));
+        properties.r = chosen.r.unwrap_or(self.default.r.max(properties.pr));
+        properties.w = chosen.w.unwrap_or(self.default.w.max(least_w));
+        properties.dw = chosen.dw.unwrap_or(properties.w);
+    }
+
+    /// The `r`, `w` and `dw` that an operator has chosen for `bucket`.
+    pub fn chosen_quorums(&self, bucket: &str) -> ChosenQuorums {
+        self.chosen_quorums.get(bucket).copied().unwrap_or_default()
     }
 
     /// The properties of `bucket`. Every bucket exists; the defaults apply unless it was set.
@@ -508,8 +530,11 @@ impl Buckets {
             _ => {
                 // The defaults may exceed the n of a small cluster, and so may earlier values after
                 // n has fallen. Only the values of this change must fit.
-                let mut capped = properties.capped(n);
+                let mut capped = self.get(&change.bucket).capped(n);
                 change.apply(&mut capped, false);
+                if after.chosen_quorums(&change.bucket).dw.is_none() {
+                    capped.dw = capped.w;
+                }
                 capped.check(n).map(|()| properties)
             }
         }

@@ -13,7 +13,7 @@ use std::{
     str::FromStr,
 };
 
-use dynkv_ring::{Change, History};
+use dynkv_ring::{Change, Entry, History};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -29,7 +29,7 @@ pub const FEATURE_CHANGE_KIND: u16 = Change::FIRST_OTHER_KIND + 1;
 
 /// The features of the levels from 1 on. Each has the name and the version that histories store,
 /// and a description.
-const FEATURES: [(&str, &str, &str); 11] = [
+const FEATURES: [(&str, &str, &str); 12] = [
     ("moving", "0.1.0", "members may join, leave and change in a way that moves data"),
     ("data", "0.1.2", "expiry, conditions, maps and sets, emptying and watching"),
     ("revocation", "0.1.2", "certificates and tokens may be revoked"),
@@ -41,6 +41,7 @@ const FEATURES: [(&str, &str, &str); 11] = [
     ("keepers", "0.1.4", "a large cluster collects garbage while some hosts are down"),
     ("sums", "0.1.5", "counters do not grow with the restarts of nodes"),
     ("one_life", "0.1.6", "buckets may give a map one expiry, and let its delete win"),
+    ("safety", "0.2.0", "with more than three replicas, r and w are majorities by default"),
 ];
 
 /// A level of the protocol. It includes the features with its number and with all lower numbers.
@@ -53,6 +54,9 @@ pub struct Level(pub u16);
 impl Level {
     /// The level that every cluster must have enabled. No code asks for this level or a lower one.
     pub const FLOOR: Level = Level(11);
+
+    /// From this level on, the defaults of `r` and `w` are majorities.
+    pub const SAFETY: Level = Level(12);
 
     /// The highest level that this version knows.
     pub const LATEST: Level = Level(FEATURES.len() as u16);
@@ -178,8 +182,12 @@ pub struct Features {
 impl Features {
     /// Collects the features that `history` enables. Skips entries that cannot be read.
     pub fn fold(history: &History) -> Features {
+        Features::of_entries(history.entries())
+    }
+
+    pub(crate) fn of_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Features {
         let mut enabled = BTreeMap::new();
-        for entry in history.entries() {
+        for entry in entries {
             if let Some(feature) = Feature::enabled_by(entry.change()) {
                 enabled.entry(feature.number).or_insert(feature);
             }
@@ -237,8 +245,6 @@ impl BelowFloor {
 
 #[cfg(test)]
 mod tests {
-    use dynkv_ring::Entry;
-
     use super::*;
 
     fn features(changes: impl IntoIterator<Item = Change>) -> Features {

@@ -13,8 +13,11 @@ pub enum ReadPurpose {
     /// counts as a majority.
     AllWrites,
     /// A put follows, which must stay possible. The read waits at most half of its time for the
-    /// proof that a key is absent, and then answers without that proof.
+    /// proof that a key is absent, and needs no home replica.
     BeforePut,
+    /// A delete of all values follows. The read needs a home replica. If it finds no value, it also
+    /// asks the other regions, as far as they are up.
+    BeforeDelete,
 }
 
 impl ReadPurpose {
@@ -23,6 +26,7 @@ impl ReadPurpose {
         Bytes::from_static(match self {
             ReadPurpose::AllWrites => &[1],
             ReadPurpose::BeforePut => &[2],
+            ReadPurpose::BeforeDelete => &[3],
         })
     }
 
@@ -31,6 +35,7 @@ impl ReadPurpose {
         match (kind, body) {
             (GET | TOUCH | LIST | LIST_MANY, [1]) => Some(ReadPurpose::AllWrites),
             (GET, [2]) => Some(ReadPurpose::BeforePut),
+            (GET, [3]) => Some(ReadPurpose::BeforeDelete),
             _ => None,
         }
     }

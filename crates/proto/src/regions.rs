@@ -180,6 +180,16 @@ impl Buckets {
         self.quorum(bucket) == Quorum::Majority || properties.pr.min(n) + properties.pw.min(n) > n
     }
 
+    /// Whether a get of `bucket` may miss the latest put although nothing fails, because of the `r`
+    /// or `w` that an operator has chosen.
+    pub fn may_miss_puts(&self, bucket: &str, n: u8) -> bool {
+        let chosen = self.chosen_quorums(bucket);
+        let properties = self.get(bucket).capped(n);
+        (chosen.r.is_some() || chosen.w.is_some())
+            && usize::from(properties.r) + usize::from(properties.w) <= n.into()
+            && self.quorum(bucket) == Quorum::None
+    }
+
     /// Checks that all [strict](Buckets::is_strict) buckets stay strict after `plan`.
     ///
     /// # Errors

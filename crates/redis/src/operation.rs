@@ -196,8 +196,19 @@ impl Operation {
 
     /// Whether it may run although no home replica has confirmed that the key is absent.
     pub(crate) fn only_adds(&self) -> bool {
-        use Operation::{Discard, IncrementField, SetFields};
-        matches!(self, SetFields(_) | IncrementField(..)) || self.overwrites() && *self != Discard
+        use Operation::{Discard, SetFields};
+        matches!(self, SetFields(_)) || self.overwrites() && *self != Discard
+    }
+
+    /// Whether the operations of one job write nothing that depends on what they have read.
+    pub(crate) fn are_blind(job: &[Operation]) -> bool {
+        use Operation::{Delete, DeleteFields, Discard, Expire, GetExpire, Set, SetFields};
+        let is_blind_write = |operation: &Operation| match operation {
+            Set { only, returns_old, .. } => *only == Only::default() && !returns_old,
+            Delete | Discard | Expire(..) | GetExpire(_) | SetFields(_) | DeleteFields(_) => true,
+            _ => false,
+        };
+        job.iter().all(is_blind_write) || !job.iter().any(Operation::writes)
     }
 }
 

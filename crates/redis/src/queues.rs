@@ -217,7 +217,8 @@ async fn attempt(
     let jobs = Vec::from_iter(batch.iter().map(|job| &job.operations[..]));
     let (draft, replies) = run_first_jobs(&found, key.rules(&found), &jobs);
     let starves_since = batch[..replies.len()].iter().filter_map(|job| job.starves_since).min();
-    let basis = Basis::new(read, read_at, starves_since);
+    let is_blind = jobs[..replies.len()].iter().all(|job| Operation::are_blind(job));
+    let basis = Basis::new(read, read_at, starves_since, is_blind);
     let Written { id, quantities, touched, .. } = key.write(&basis, plan(&draft)).await?;
     let prolonged = touched.and_then(|touched| draft.prolonged_value(&touched));
     let has_kept_life = has_kept_life(&key, &draft).await?;

@@ -86,12 +86,21 @@ pub(crate) struct Basis {
     read_at: Instant,
     /// The time for which others have refused the write.
     starved: Duration,
+    /// Whether only blind commands share the write. Its condition then only keeps the order of a
+    /// healthy cluster, and must not refuse a logout in a cut.
+    is_blind: bool,
 }
 
 impl Basis {
     /// For a write that others have refused since `starves_since`.
-    pub(crate) fn new(read: Fetched, read_at: Instant, starves_since: Option<Instant>) -> Basis {
-        Basis { read, read_at, starved: read_at - starves_since.unwrap_or(read_at) }
+    pub(crate) fn new(
+        read: Fetched,
+        read_at: Instant,
+        starves_since: Option<Instant>,
+        is_blind: bool,
+    ) -> Basis {
+        let starved = read_at - starves_since.unwrap_or(read_at);
+        Basis { read, read_at, starved, is_blind }
     }
 
     /// From this moment on, the write replaces nothing that was not read.
@@ -139,14 +148,13 @@ impl Key<'_> {
     /// The read before a write. A reply that depends on the key needs the bucket's whole `r`.
     pub(crate) async fn read_for_write(&self, only_adds: bool) -> Result<Fetched, Error> {
         let get = if self.reads_at_leader { self.get().at_leader() } else { self.get() };
-        let get = if only_adds { get.before_put() } else { get.witnessed().with_whole_r() };
+        let get = if only_adds { get.before_put() } else { get.with_whole_r() };
         // The write names its moments in the time of the cluster.
         tokio::join!(get.for_write(None).into_future(), self.client.learn_time()).0
     }
 
-    /// A reply cannot show that no home replica has answered, so "absent" needs one.
     pub(crate) async fn read(&self) -> Result<Found, Error> {
-        Ok(self.found(&self.get().witnessed().await?))
+        Ok(self.found(&self.get().await?))
     }
 
     pub(crate) fn found(&self, read: &Fetched) -> Found {
@@ -199,6 +207,7 @@ impl Key<'_> {
             }
             Write::Delete { is_conditional } => {
                 let delete = client.delete(*bucket, name).context(context).timeout(left);
+                let delete = delete.may_drop_tag(basis.is_blind);
                 // At another replica, an increment could outlive the delete without the reply 1.
                 if is_conditional { delete.if_tag(read.tag()) } else { delete.at_leader() }.await
             }
@@ -207,7 +216,7 @@ impl Key<'_> {
                 let put =
                     value.meta.into_iter().fold(put, |put, (name, text)| put.meta(name, text));
                 let put = match is_conditional {
-                    true => put.if_unchanged(read),
+                    true => put.if_unchanged(read).may_drop_tag(basis.is_blind),
                     false if read.is_guess() => put,
                     false => put.context(context),
                 };

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A bucket, named after its special property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Bucket {
-    /// Defaults: r = w = 2, dw = 1.
+    /// Defaults: r = w = dw = 2. Plans that lose no disk try dw = 1.
     Plain,
     /// r = w = dw = pr = pw = 2: reads return every acknowledged write, even after crashes.
     Strict,
@@ -87,6 +87,7 @@ impl Bucket {
     pub fn change(self, two_disks: bool, grace_ms: Option<u64>) -> BucketChange {
         let dw = if two_disks { "2" } else { "1" };
         let properties: &[(&str, &str)] = match self {
+            Bucket::Plain if two_disks => &[],
             Bucket::Plain => &[("dw", dw)],
             Bucket::Strict | Bucket::Timed => &[("dw", "2"), ("pr", "2"), ("pw", "2")],
             Bucket::Lww => &[("dw", dw), ("conflict", "lww")],
@@ -160,7 +161,7 @@ mod tests {
                 let homes_only = change.pr == Some(r) && change.pw == Some(w);
                 assert_eq!(r + w > 3 && homes_only, bucket.quorums_meet(), "{bucket}");
                 assert_eq!(usize::from(w), bucket.copies(), "{bucket}");
-                let dw = change.dw.unwrap_or(1);
+                let dw = change.dw.unwrap_or(w);
                 assert_eq!(u32::from(dw), bucket.disks(two_disks), "{bucket}");
                 if bucket.is_durable() {
                     assert!(bucket.quorums_meet() && dw == w);

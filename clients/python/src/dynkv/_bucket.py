@@ -264,6 +264,8 @@ class Bucket(Generic[T]):
         nothing is written. The value keeps its expiry, content type and metadata. Without a
         default, it raises KeyError and writes nothing if it finds no value, before or after the
         block. It raises TypeError for a string or a number, which only `update` can change.
+
+        With a default and a merge function, it works even while all replicas of the key are down.
         """
         original, value = self._begin_edit(key, default)
         yield value
@@ -271,7 +273,9 @@ class Bucket(Generic[T]):
 
     @operation
     async def _begin_edit(self, key: str | bytes, default: T | None) -> tuple[Original, T]:
-        original, value = await self._read_for_change(key, default)
+        # The merge function joins a value that the read has missed with the one of this edit.
+        may_miss = default is not None and self._merge is not None
+        original, value = await self._read_for_change(key, default, may_miss)
         if isinstance(value, str | bytes | int | float | None):
             # An assignment in the block would be lost, and the old value written back.
             raise TypeError(
@@ -285,7 +289,6 @@ class Bucket(Generic[T]):
         self, key: str | bytes, default: T | None, original: Original, value: T
     ) -> None:
         if default is None and not self._exists(await self._read(key, {})):
-            # Deleted, or hidden by a failure. Either way the caller must know.
             raise KeyError(key)
         # No condition: the block cannot run again, and a sibling loses nothing.
         await self._replace(key, value, original, None, None)
@@ -532,10 +535,14 @@ class Bucket(Generic[T]):
             raise one.error
         return one.result
 
-    async def _read_for_change(self, key: str | bytes, default: T | None) -> tuple[Original, T]:
+    async def _read_for_change(
+        self, key: str | bytes, default: T | None, may_miss: bool = False
+    ) -> tuple[Original, T]:
         """Returns what `_replace` needs, and the merged value or a copy of the default."""
         _check(key)
-        described = await self._run(self._operation("get", key, {}))
+        get = self._operation("get", key, {})
+        get.is_before_addition = may_miss
+        described = await self._run(get)
         codec = self._edit_codec
         versions = self._of_json(described, "", codec)
         if self._exists(versions):

@@ -28,15 +28,18 @@ class Counter:
         return self._map.expires_ms
 
     @operation
-    async def add(self, amount: int = 1) -> int:
+    async def add(self, amount: int = 1) -> int | None:
         """Adds an amount, which may be negative, and returns the new value.
 
         The addition is sent at most once. If its outcome is unknown, a second one may count twice.
+        While no home replica of the key answers, the amount is added, but the result is None.
         """
         body = json.dumps({"add": amount} | self._lifetime).encode()
         request = Request("POST", self._path, body=body, is_once=True)
         answer = await self._transport.json(request)
         self._map._expires_ms = answer.get("expires_ms")
+        if answer.get("quantities") == {}:
+            return None
         return self._value(answer, "the amount was added, but ")
 
     @operation

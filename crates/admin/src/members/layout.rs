@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use dynkv_client::proto::{Buckets, Quorum};
+use dynkv_client::proto::Buckets;
 use dynkv_client::ring::{Change, Layout, Plan, Regions};
 
 use crate::error::AdminError;
@@ -68,11 +68,11 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
     let mut warn = |names: Vec<&str>, what: &str| {
         warnings.extend((!names.is_empty()).then(|| format!("{what}: {}", text::join(names))));
     };
-    let unnamed = buckets.iter().filter(|(name, _)| buckets.quorum(name) == Quorum::None);
-    let unnamed = unnamed.chain([("all buckets with default properties", buckets.get(""))]);
-    let stale = unnamed.filter(|(_, it)| (was + 1..=n).contains(&(it.r + it.w)));
+    let planned = Buckets::fold(plan.after());
+    let turns_stale =
+        |name: &&str| planned.may_miss_puts(name, n) && !buckets.may_miss_puts(name, was);
     warn(
-        stale.map(|(name, _)| name).collect(),
+        buckets.iter().map(|(name, _)| name).filter(turns_stale).collect(),
         &format!(
             "r + w will not exceed {n}, so gets can miss the latest put until you set the property quorum of"
         ),

@@ -163,7 +163,6 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         problems.extend(settings::of_regions(view.membership()));
         problems.extend(of_zones(view.ring()));
         problems.extend(settings::of_buckets(view.buckets(), view.ring()));
-        problems.extend(settings::of_overlaps(view, survey.sizes.as_ref()));
         problems.extend(settings::of_history(view.history()));
     }
     problems.extend(survey.quotas.iter().flat_map(settings::of_quotas));

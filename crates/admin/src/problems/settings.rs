@@ -1,10 +1,9 @@
 //! Risky settings, placement and versions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use dynkv_client::ClusterView;
 use dynkv_client::proto::{
-    Buckets, HISTORY_FILL_OF_BUCKETS, Quorum, are_regions_ready, history_fill, majority,
+    Buckets, HISTORY_FILL_OF_BUCKETS, are_regions_ready, history_fill, majority,
 };
 use dynkv_client::ring::{History, Membership, NodeId, PartitionCount, Ring};
 
@@ -201,10 +200,10 @@ pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
                 "settings",
                 None,
                 format!("bucket {bucket} has dw = 0: writes of the last moment are lost if all replicas lose power"),
-                format!("`dyn bucket set {word} dw=1`"),
+                format!("`dyn bucket set {word} dw={}`", properties.w.min(replicas as u8)),
             ));
         }
-        if may_miss_puts(buckets, bucket, ring) && !has_default_numbers(buckets, bucket) {
+        if buckets.may_miss_puts(bucket, replicas as u8) {
             problems.push(Problem::of(
                 Advice,
                 "settings",
@@ -218,41 +217,6 @@ pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
         }
     }
     problems
-}
-
-/// Whether the read quorum of a bucket need not overlap its write quorum.
-fn may_miss_puts(buckets: &Buckets, bucket: &str, ring: &Ring) -> bool {
-    let (it, replicas) =
-        (buckets.get(bucket), usize::from(ring.replica_count()).min(ring.members().len()));
-    usize::from(it.r) + usize::from(it.w) <= replicas && buckets.quorum(bucket) == Quorum::None
-}
-
-fn has_default_numbers(buckets: &Buckets, bucket: &str) -> bool {
-    let [own, default] = [bucket, ""].map(|name| buckets.get(name));
-    (own.r, own.w) == (default.r, default.w)
-}
-
-/// The buckets whose default `r` and `w` are too small for the number of replicas, as one problem.
-pub(super) fn of_overlaps(view: &ClusterView, sizes: Option<&Usage>) -> Option<Problem> {
-    let buckets = view.buckets();
-    let set = buckets.iter().map(|(name, _)| name).filter(|name| buckets.is_set(name));
-    let named = buckets.quorums().map(|(name, _)| name).filter(|name| !name.is_empty());
-    let counted = sizes.into_iter().flat_map(|usage| &usage.buckets);
-    let with_keys = counted.filter(|(_, size)| size.keys > 0).map(|(name, _)| name.as_str());
-    let mut names = BTreeSet::from_iter(set.chain(named).chain(with_keys));
-    names.retain(|it| has_default_numbers(buckets, it) && may_miss_puts(buckets, it, view.ring()));
-    let first = shell_word(names.first()?);
-    let text = format!(
-        "a get may miss the latest put, because the default r and w do not overlap among {} replicas, in {}: {}",
-        view.membership().replicas(),
-        text::count(names.len() as u64, "bucket"),
-        text::some(names),
-    );
-    let quorum = if view.membership().regions().is_empty() { "majority" } else { "local" };
-    let help = format!(
-        "give each a quorum (see docs/regions.md): `dyn bucket set {first} quorum={quorum}`"
-    );
-    Some(Problem::of(Advice, "settings", None, text, help))
 }
 
 /// Nodes with different versions.

@@ -264,7 +264,9 @@ impl List {
             } else if buckets.is_empty() {
                 output::note("no bucket contains keys");
             } else {
-                output::line(table(&buckets, found.names.complete, io::stdout().is_terminal()))?;
+                let view = client.view();
+                let defaults = io::stdout().is_terminal().then(|| view.buckets().get(""));
+                output::line(table(&buckets, found.names.complete, defaults))?;
             }
             let Overview { names, usage, .. } = found;
             let full = usage.buckets.iter().filter_map(|(name, size)| size.quota_warning(name));
@@ -286,8 +288,8 @@ impl List {
 
 /// The table of `dyn bucket list`. It has a column for a quota, a ttl, `delete_wins`, a quorum or
 /// `one_life` only if a bucket has one. Unless the search for keys `is_complete`, any bucket may
-/// have some. A table that `is_short` has one column for all properties.
-fn table(buckets: &[Value], is_complete: bool, is_short: bool) -> String {
+/// have some. With `defaults`, one column has all properties that differ from them.
+fn table(buckets: &[Value], is_complete: bool, defaults: Option<&BucketProperties>) -> String {
     let is_used = |name: &&str| buckets.iter().any(|it| it[name].is_number() || it[name] == true);
     let used = |name| Some(name).filter(is_used);
     let names = ["bucket", "has_keys", "keys", "bytes"].into_iter().chain(used("quota_bytes"));
@@ -296,7 +298,7 @@ fn table(buckets: &[Value], is_complete: bool, is_short: bool) -> String {
         BucketChange::PROPERTIES.into_iter().chain(used("ttl_ms")).chain(used("delete_wins"));
     let has_quorum = buckets.iter().any(|it| named_quorum(it).is_some());
     let properties = properties.chain(has_quorum.then_some("quorum")).chain(used("one_life"));
-    let names: Vec<&str> = match is_short {
+    let names: Vec<&str> = match defaults.is_some() {
         true => names.chain(["properties"]).collect(),
         false => names.chain(properties).collect(),
     };
@@ -320,7 +322,11 @@ fn table(buckets: &[Value], is_complete: bool, is_short: bool) -> String {
         "properties",
     ];
     let numbers: Vec<usize> = (0..names.len()).filter(|at| !texts.contains(&names[*at])).collect();
-    let row = |bucket| names.iter().map(|name| cell(bucket, name, is_complete)).collect();
+    let text = |bucket, name: &str| match defaults {
+        Some(defaults) if name == "properties" => changed_properties(bucket, defaults),
+        _ => cell(bucket, name, is_complete),
+    };
+    let row = |bucket| names.iter().map(|name| text(bucket, name)).collect();
     let rows = buckets.iter().map(row);
     output::table_of(names.iter().map(title).collect(), &numbers, rows.collect())
 }
@@ -336,7 +342,6 @@ fn cell(bucket: &Value, name: &str, is_complete: bool) -> String {
         ("has_keys", _) => if is_complete { "no" } else { "?" }.into(),
         ("keys" | "tombstones", Some(number)) => format!("{mark}{number}"),
         ("bytes" | "expired_bytes", Some(bytes)) => format!("{mark}{}", text::bytes(bytes)),
-        ("properties", _) => changed_properties(bucket),
         ("quota_bytes", bytes) => quota(bytes),
         ("ttl_ms", ttl_ms) => text::ttl(ttl_ms),
         _ if bucket[name].is_null() => "?".into(),
@@ -349,8 +354,9 @@ fn cell(bucket: &Value, name: &str, is_complete: bool) -> String {
 }
 
 /// The properties that differ from the defaults, as `dyn bucket set` takes them.
-fn changed_properties(bucket: &Value) -> String {
-    let changed = texts(&BucketProperties::default()).into_iter().filter_map(|(name, default)| {
+fn changed_properties(bucket: &Value, defaults: &BucketProperties) -> String {
+    let changed = texts(defaults).into_iter().filter_map(|(name, default)| {
+        let default = if name == "dw" { plain_text(&bucket["w"]) } else { default };
         let value = plain_text(&bucket[name]);
         (value != default).then(|| format!("{name}={value}"))
     });
@@ -478,7 +484,7 @@ mod tests {
     fn short_table_has_only_changed_properties() {
         let mut bucket = json::bucket("b", &BucketProperties { r: 1, ..Default::default() });
         bucket["ttl_ms"] = 60_000.into();
-        let short = table(&[bucket], true, true);
+        let short = table(&[bucket], true, Some(&BucketProperties::default()));
         assert!(short.ends_with("  r=1 ttl=1m"), "{short}");
         assert!(short.lines().all(|line| line.len() <= 100), "{short}");
     }

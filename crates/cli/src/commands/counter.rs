@@ -6,7 +6,6 @@ use dynkv_client::{ChangeMap, Error, MapContext, Stored, proto::FailureCode};
 use serde_json::{Value, json};
 
 use crate::address::Address;
-use crate::commands::get::check_absent;
 use crate::commands::map::{Target, acknowledged, acknowledged_json, parse_amount, read_map};
 use crate::connection::block_on;
 use crate::error::CliError;
@@ -111,7 +110,11 @@ impl Add {
             &address,
             "count twice",
         ))?;
-        if stored.count().is_none() {
+        if stored.quantities.is_empty() {
+            output::note(format_args!(
+                "the addition is stored, but no home replica of {address} answers to tell the sum"
+            ));
+        } else if stored.count().is_none() {
             output::note(format_args!("the addition is stored, but {}", no_number(&address)));
         }
         if self.target.json {
@@ -139,9 +142,6 @@ impl Get {
             found["home_replicas"] = fetched.homes.into();
             print_json(&address, found)?;
         }
-        if !exists {
-            check_absent(&address, &fetched)?;
-        }
         if !self.target.json {
             output::line(value)?;
             expiry::note(&address, &fetched);
@@ -154,8 +154,10 @@ impl Reset {
     async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
         let client = self.target.connection.client().await?;
-        let get =
-            client.get(&address.bucket, address.key.clone()).witnessed().for_write(self.quorum.w);
+        let get = client
+            .get(&address.bucket, address.key.clone())
+            .before_delete()
+            .for_write(self.quorum.w);
         let (_, map) = read_map(get, &address, self.read_quorum, "counter reset").await?;
         let reset = client.reset_count(&address.bucket, address.key.clone());
         let stored =
@@ -170,13 +172,12 @@ impl Delete {
     async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
         let client = self.target.connection.client().await?;
-        let get =
-            client.get(&address.bucket, address.key.clone()).witnessed().for_write(self.quorum.w);
-        let (fetched, map) = read_map(get, &address, self.read_quorum, "counter delete").await?;
+        let get = client
+            .get(&address.bucket, address.key.clone())
+            .before_delete()
+            .for_write(self.quorum.w);
+        let (_, map) = read_map(get, &address, self.read_quorum, "counter delete").await?;
         if !map.fields.contains_key(COUNTER_FIELD) {
-            // Fallbacks may have only other fields of the map.
-            check_absent(&address, &fetched)
-                .map_err(|doubt| CliError::Refused(format!("nothing was deleted: {doubt}")))?;
             let message = format!("the counter {address} does not exist: nothing was deleted");
             return Err(CliError::NotFound(message));
         }

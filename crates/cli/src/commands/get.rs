@@ -62,16 +62,6 @@ pub(crate) struct Get {
     connection: DataConnection,
 }
 
-/// For a read that has found nothing: fails unless a home replica confirms that.
-pub(super) fn check_absent(address: &Address, fetched: &Fetched) -> Result<(), CliError> {
-    if fetched.homes > 0 {
-        return Ok(());
-    }
-    Err(CliError::Unknown(format!(
-        "{address} was not found, but it may exist: none of its home replicas has answered (see `dyn status`)"
-    )))
-}
-
 fn absence(address: &Address, fetched: &Fetched) -> String {
     let replicas = text::count(fetched.replicas.into(), "replica");
     format!("{address} does not exist ({replicas} answered)")
@@ -116,7 +106,6 @@ impl Get {
         }
         let ended = match (&fetched.siblings[..], &self.output) {
             ([], _) => {
-                check_absent(&address, &fetched)?;
                 if !self.json {
                     output::note(format_args!("dyn: {}", absence(&address, &fetched)));
                 }
@@ -174,11 +163,6 @@ fn outcome(address: &Address, fetched: &Fetched, as_json: bool, is_hex: bool) ->
         _ => Exit::Ok,
     };
     let json_line = as_json.then(|| format!("{}\n", json::fetched(address, fetched)));
-    if fetched.is_absent()
-        && let Err(doubt) = check_absent(address, fetched)
-    {
-        return Outcome::in_doubt(json_line.unwrap_or_default(), doubt.to_string());
-    }
     if let Some(line) = json_line {
         return Outcome::new(exit, line);
     }

@@ -6,7 +6,6 @@ use dynkv_client::{ChangeMap, Error, Fetched, MapContext, Stored};
 use serde_json::{Value, json};
 
 use crate::address::Address;
-use crate::commands::get::check_absent;
 use crate::connection::block_on;
 use crate::context::ContextArgument;
 use crate::error::CliError;
@@ -174,7 +173,6 @@ impl Get {
             output::json(&json::of_key(&address.bucket, &address.key, more))?;
         }
         if map.fields.is_empty() {
-            check_absent(&address, &fetched)?;
             if !self.target.json {
                 output::note(format_args!("dyn: {address} has no fields"));
             }

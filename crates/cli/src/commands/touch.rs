@@ -38,7 +38,7 @@ impl Touch {
         let fetched = block_on(async {
             let client = self.target.connection.client().await?;
             let get = self.quorum.apply(client.get(&address.bucket, address.key.clone()));
-            let touch = get.touch(self.ttl.unwrap_or_default()).witnessed().for_write(self.w);
+            let touch = get.touch(self.ttl.unwrap_or_default()).for_write(self.w);
             touch.await.map_err(failure(format!("touch {address}")))
         })?;
         if self.target.json {

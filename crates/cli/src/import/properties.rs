@@ -6,8 +6,8 @@ use dynkv_admin::bucket::is_quota_open;
 use dynkv_admin::text::quota;
 use dynkv_client::proto::{
     BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_TTL_KIND,
-    BucketChange, BucketDeleteWins, BucketOneLife, BucketQuorum, BucketQuota, BucketTtl, Conflict,
-    FailureCode, are_regions_ready, check_bucket_name,
+    BucketChange, BucketDeleteWins, BucketOneLife, BucketQuorum, BucketQuota, BucketTtl,
+    ChosenQuorums, Conflict, FailureCode, are_regions_ready, check_bucket_name,
 };
 use dynkv_client::{Client, ClusterView, Error};
 use dynkv_http::json::plain_text;
@@ -175,6 +175,12 @@ pub(crate) fn change_of(properties: &Map<String, Value>) -> Result<BucketChange,
     Ok(change)
 }
 
+/// The names of the quorums that follow the cluster.
+pub(crate) fn unchosen_names(chosen: &ChosenQuorums) -> Vec<&'static str> {
+    let quorums = [("r", chosen.r), ("w", chosen.w), ("dw", chosen.dw)];
+    quorums.into_iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name).collect()
+}
+
 fn name_of(properties: &Map<String, Value>) -> String {
     properties.get("bucket").map(plain_text).unwrap_or_default()
 }
@@ -213,7 +219,9 @@ fn differences<'a>(
 ) -> Vec<(&'a str, String, String)> {
     let (bucket, replicas) = (name_of(properties), u64::from(view.membership().replicas()));
     let (here, mut found) = (json::bucket(&bucket, view.buckets().get(&bucket)), Vec::new());
-    for (name, exported) in properties {
+    let chosen = change_of(properties).map(|change| ChosenQuorums::default().after(&change));
+    let unchosen = chosen.map(|chosen| unchosen_names(&chosen)).unwrap_or_default();
+    for (name, exported) in properties.iter().filter(|(it, _)| !unchosen.contains(&it.as_str())) {
         let is_lowered = ["r", "w", "dw", "pr", "pw"].contains(&name.as_str())
             && here[name] == replicas
             && exported.as_u64() > Some(replicas);

@@ -48,7 +48,7 @@ impl Writer<'_> {
     async fn write_trimmed(&self, entry: Entry) -> Result<Written, Error> {
         let Writer { client, timeout, replace_newer, .. } = *self;
         let Address { bucket, key } = &entry.address;
-        let mut get = client.get(bucket, key.clone()).timeout(timeout).witnessed();
+        let mut get = client.get(bucket, key.clone()).timeout(timeout);
         // Another region may have newer data.
         if client.view().buckets().quorum(bucket).is_regional() {
             get = get.all_writes();
@@ -167,7 +167,7 @@ impl Writer<'_> {
     /// Whether the key holds the entry. `None` if an import leaves the entry out.
     pub(crate) async fn read_back(&self, mut entry: Entry) -> Result<Option<bool>, Error> {
         let Address { bucket, key } = entry.address.clone();
-        let current = self.client.get(&bucket, key).timeout(self.timeout).witnessed().await?;
+        let current = self.client.get(&bucket, key).timeout(self.timeout).await?;
         // After the read, so that a value cannot expire in between.
         self.trim(&mut entry).await?;
         let known = self.known(&bucket, &current);

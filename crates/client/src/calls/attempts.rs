@@ -120,6 +120,7 @@ pub(crate) struct Attempts {
     /// The number of attempts at nodes that are too old for the request.
     too_old: u32,
     is_late: bool,
+    has_missed_quorum: bool,
     /// Whether the latest attempt has too little time to hear the farthest replicas.
     is_hurried: bool,
 }
@@ -160,6 +161,7 @@ impl Attempts {
             count: 0,
             too_old: 0,
             is_late: false,
+            has_missed_quorum: false,
             is_hurried: false,
         }
     }
@@ -172,6 +174,11 @@ impl Attempts {
     /// Whether a node has refused an attempt because of its deadline.
     pub(crate) fn is_late(&self) -> bool {
         self.is_late
+    }
+
+    /// Whether a node has refused an attempt because it reaches too few replicas.
+    pub(crate) fn has_missed_quorum(&self) -> bool {
+        self.has_missed_quorum
     }
 
     /// The number of attempts so far.
@@ -296,6 +303,7 @@ impl Attempts {
                 if !hides_cause {
                     self.refused = Some((code, error));
                 }
+                self.has_missed_quorum |= code == FailureCode::Quorum;
                 self.too_old += u32::from(code == FailureCode::UnknownKind);
                 match code {
                     FailureCode::NotHome | FailureCode::NotServing => NextStep::RefreshView,

@@ -25,7 +25,8 @@ use crate::{Context, Error, Trace};
 
 /// A read, created by [`Client::get`](crate::Client::get). Await it to send it.
 ///
-/// An absent key is no error: [`Fetched::siblings`] is empty then. After an [`Error`] you can
+/// An absent key is no error: [`Fetched::siblings`] is empty then. But the read of an absent key, a
+/// map or a counter fails while none of its home replicas answers. After an [`Error`] you can
 /// simply read again, because a read changes nothing.
 ///
 /// ```no_run
@@ -53,18 +54,9 @@ pub struct Get {
     deadline_ms: Option<u64>,
     w: Option<u8>,
     purpose: Option<ReadPurpose>,
-    witness: Witness,
     is_for_write: bool,
     needs_whole_r: bool,
     is_at_leader: bool,
-}
-
-/// When a home replica must confirm that the key is absent.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Witness {
-    UnlessAllDown,
-    UnlessLifeIsOpen,
-    Always,
 }
 
 impl Get {
@@ -82,7 +74,6 @@ impl Get {
             deadline_ms: None,
             w: None,
             purpose: None,
-            witness: Witness::UnlessAllDown,
             is_for_write: false,
             needs_whole_r: false,
             is_at_leader: false,
@@ -158,23 +149,18 @@ impl Get {
         self
     }
 
-    /// Fails instead of calling the key absent while all its home replicas are down. Unlike with
-    /// `pr(1)`, a value that only fallbacks hold is returned.
-    pub fn witnessed(mut self) -> Get {
-        self.witness = Witness::Always;
-        self
-    }
-
-    /// Like [`witnessed`](Get::witnessed), but does not fail if the key has an
-    /// [open life](Fetched::has_open_life) in a bucket with `delete_wins`, which a delete must end.
+    /// Says that a delete of all values follows. The read then needs a home replica even if a
+    /// fallback has a value. If it finds none, it also asks the other regions that are up.
     pub fn before_delete(mut self) -> Get {
-        self.witness = Witness::UnlessLifeIsOpen;
+        self.purpose = Some(ReadPurpose::BeforeDelete);
         self
     }
 
-    /// Keeps half of the time for a put: if slow or new replicas cannot prove until then that the
-    /// key is absent, the result [is a guess](Fetched::is_guess). This has no effect in a bucket
-    /// with `require_context`.
+    /// Keeps the key writable: the read needs no home replica, and its result may
+    /// [be a guess](Fetched::is_guess). Use it only if the put's readers merge siblings.
+    ///
+    /// The read also keeps half of its time for the put, instead of waiting for slow or new
+    /// replicas, unless the bucket has `require_context`.
     pub fn before_put(mut self) -> Get {
         self.purpose = Some(ReadPurpose::BeforePut);
         self
@@ -234,24 +220,6 @@ impl Get {
         }
     }
 
-    async fn run_witnessed(self) -> Result<Fetched, Error> {
-        let until = deadline(&self.inner, self.timeout);
-        let fetched = self.clone().run().await?;
-        let ends_life = self.witness == Witness::UnlessLifeIsOpen
-            && fetched.needs_delete(self.inner.view().buckets(), &self.bucket);
-        if !fetched.is_absent() || fetched.homes > 0 || ends_life {
-            return Ok(fetched);
-        }
-        // A home replica may return in time.
-        match self.pr(1).timeout(until.saturating_duration_since(Instant::now())).run().await {
-            Err(Error::NotDone { code: code @ FailureCode::Quorum, node, .. }) => {
-                let message = "no home replica of the key answers, so it is unknown whether the key exists: try again when one is back (see `dyn status`)";
-                Err(Error::NotDone { code, node, message: message.into() })
-            }
-            again => again,
-        }
-    }
-
     async fn run(self) -> Result<Fetched, Error> {
         let Get { inner, bucket, key, mut r, mut pr, all_but, timeout, trace, .. } = self;
         let Get { touch, w, purpose, deadline_ms, is_at_leader, .. } = self;
@@ -306,7 +274,13 @@ impl Get {
                 None => frame,
             }
         };
-        inner.call(routing, request, read).await
+        let fetched = inner.call(routing, request, read).await?;
+        // Only a coordinator of the last release gives such an answer.
+        if fetched.is_absent() && fetched.homes == 0 && purpose != Some(ReadPurpose::BeforePut) {
+            let message = "no home replica answers to tell what the key holds: see `dyn status`";
+            return Err(Error::refused(FailureCode::Quorum, message));
+        }
+        Ok(fetched)
     }
 }
 
@@ -328,10 +302,7 @@ impl IntoFuture for Get {
         if let Some(r) = self.smaller_r() {
             return Box::pin(self.run_or_with(r));
         }
-        match self.witness {
-            Witness::UnlessAllDown => Box::pin(self.run()),
-            _ => Box::pin(self.run_witnessed()),
-        }
+        Box::pin(self.run())
     }
 }
 
@@ -411,7 +382,7 @@ pub struct Fetched {
     pub context: Context,
     /// The number of replicas that answered.
     pub replicas: u8,
-    /// The number of home replicas that answered. If it is 0, a key may only seem absent.
+    /// The number of home replicas that answered. If it is 0, the key may have further values.
     pub homes: u8,
     /// Whether the key was also deleted, by a delete that a writer of these values had not seen.
     /// Treat the key as absent if the delete should win, as a logout should.

@@ -355,7 +355,8 @@ impl ChangeMap {
             let assigned = self.elements.iter().filter(|element| element.value.is_some());
             let assigned = BTreeSet::from_iter(assigned.map(|element| &element.field));
             let removes = self.clears || self.replaced.iter().any(|it| !assigned.contains(it));
-            let get = if removes { get.witnessed() } else { get.before_put() }.for_write(self.w);
+            let get =
+                if removes { get.before_delete() } else { get.before_put() }.for_write(self.w);
             let get = self.pr.into_iter().fold(self.r.into_iter().fold(get, Get::r), Get::pr);
             let left = deadline.saturating_duration_since(Instant::now());
             self.context = Some(get.timeout(left).await?.map()?.context);

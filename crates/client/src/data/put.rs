@@ -42,6 +42,7 @@ pub(crate) struct Write {
     pub(crate) put_id: Option<PutId>,
     pub(crate) retry: bool,
     is_at_leader: bool,
+    may_drop_tag: bool,
     lifetime: Lifetime,
     pub(crate) if_tag: Option<Digest>,
     pub(crate) times: Option<AttemptTimes>,
@@ -66,6 +67,7 @@ impl Write {
             put_id: None,
             retry: false,
             is_at_leader: false,
+            may_drop_tag: false,
             lifetime: Lifetime::OfBucket,
             if_tag: None,
             times: None,
@@ -171,6 +173,7 @@ impl Write {
             if is_plain && times.is_none() {
                 return Frame::new(&message, value.clone());
             }
+            let if_tag = if_tag.filter(|_| !(self.may_drop_tag && attempts.has_missed_quorum()));
             let request = PutWith { put: message.clone(), lifetime, if_tag, times };
             Frame::new(&request, value.clone())
         };
@@ -242,7 +245,7 @@ macro_rules! write_settings {
             ///
             /// Otherwise the write fails with
             /// [`FailureCode::Condition`](dynkv_proto::FailureCode::Condition). Of several racing
-            /// writers one wins. With sloppy quorums, each side of a cut network can have a winner.
+            /// writers one wins. Without a majority of the home replicas, the write is refused.
             pub fn if_unchanged(self, read: &Fetched) -> $type {
                 self.context(&read.context).if_tag(read.tag())
             }
@@ -251,6 +254,13 @@ macro_rules! write_settings {
             /// of a conditional [write](Stored::tag).
             pub fn if_tag(mut self, tag: Digest) -> $type {
                 self.0.if_tag = Some(tag);
+                self
+            }
+
+            /// For the Redis port: goes on without the tag once a leader has missed its majority.
+            #[doc(hidden)]
+            pub fn may_drop_tag(mut self, may: bool) -> $type {
+                self.0.may_drop_tag = may;
                 self
             }
 

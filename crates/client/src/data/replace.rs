@@ -143,7 +143,7 @@ impl Replace {
                     may_read_again = false;
                 }
                 Err(error) => return Err(failed(error, context)),
-                Ok(_) if self.finds_nothing(&current) && current.homes > 0 => {
+                Ok(_) if self.finds_nothing(&current) => {
                     return Err(ReplaceError::Absent(current.into()));
                 }
                 Ok(stored) => {
@@ -160,9 +160,11 @@ impl Replace {
         let mut get = client.get(bucket, key.clone());
         if *tombstone && context.is_none() {
             get = get.before_delete();
+        } else if self.condition.is_none() {
+            get = get.before_put();
         }
         if self.condition.is_none() {
-            get = if *tombstone { get } else { get.before_put() }.for_write(*w);
+            get = get.for_write(*w);
         }
         get = self.pr.into_iter().fold(self.r.into_iter().fold(get, Get::r), Get::pr);
         trace.iter().fold(get, Get::trace)

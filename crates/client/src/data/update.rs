@@ -46,7 +46,7 @@ impl<V: Into<Bytes>> From<V> for Next {
 /// # async fn example(client: &dynkv_client::Client) -> Result<(), dynkv_client::Error> {
 /// client
 ///     .update("stock", "milk", |read| {
-///         // There are several values only after a failure has let two writers pass.
+///         // A write with an unknown outcome may appear beside the one that has won.
 ///         let counts = read.siblings.iter().map(|one| str::from_utf8(&one.value).ok()?.parse().ok());
 ///         (counts.flatten().max().unwrap_or(0_u64) + 1).to_string()
 ///     })

@@ -66,5 +66,6 @@ pub(crate) async fn post(
         options,
     };
     let stored = change.run(&gateway.client).await?;
-    Ok(map::changed(&address, &stored, json!({"value": stored.count()})))
+    let result = json!({"value": stored.count(), "quantities": stored.quantities});
+    Ok(map::changed(&address, &stored, result))
 }

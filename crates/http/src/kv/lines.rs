@@ -29,7 +29,7 @@ use crate::kv::batch::{self, Ended, Operation};
 use crate::kv::lifetime;
 use crate::kv::list::NDJSON;
 use crate::kv::quorum;
-use crate::kv::read::ReadOptions;
+use crate::kv::read::{Purpose, ReadOptions};
 use crate::kv::write::{NewValue, Write, WriteOptions};
 use crate::limits::{BODY_TIME, held};
 use crate::problem::Problem;
@@ -253,6 +253,13 @@ pub(crate) fn batch(
             Some(why) => (Err(Problem::invalid(format!("the batch is not read: {why}"))), None),
             None => (line.and_then(|line| parse(&line)), Some((lines, false))),
         })
+    });
+    let purpose = Purpose::of(&request.headers);
+    let operations = operations.map(move |mut operation| {
+        if let Ok(Operation::Get(_, options)) = &mut operation {
+            options.purpose = purpose;
+        }
+        operation
     });
     let times = crate::late::times(&request.headers)?;
     let results = batch::run(gateway, caller, operations.boxed(), times, None);

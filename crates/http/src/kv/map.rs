@@ -235,11 +235,7 @@ pub(crate) async fn get(
     address: Address,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    let mut options =
-        ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?, &request.headers)?;
-    if request.headers.get("read-before").is_some_and(|value| value == "addition") {
-        options.purpose = Purpose::Put;
-    }
+    let options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?, &request.headers)?;
     let (map, fetched, next_id) = read_map(&gateway.client, &address, options).await?;
     let object = json!({
         "fields": json::fields(&map.fields),

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 use crate::address::{Address, Query};
 use crate::gateway::Inner;
 use crate::headers::{
-    self, CONCURRENT_DELETE, CONTEXT, Condition, EXPIRES_MS, TTL_MS, add_meta, add_tag,
-    context_value, etag,
+    self, CONCURRENT_DELETE, CONTEXT, Condition, EXPIRES_MS, READ_BEFORE, TTL_MS, add_meta,
+    add_tag, context_value, etag,
 };
 use crate::json;
 use crate::kv::{lifetime, quorum};
@@ -56,6 +56,14 @@ pub(crate) enum Purpose {
     Change,
 }
 
+impl Purpose {
+    /// The purpose that the caller of a read has named.
+    pub(crate) fn of(headers: &HeaderMap) -> Purpose {
+        let adds = headers.get(READ_BEFORE).is_some_and(|value| value == "addition");
+        if adds { Purpose::Put } else { Purpose::Get }
+    }
+}
+
 impl ReadOptions {
     pub(crate) fn of(query: &Query, headers: &HeaderMap) -> Result<ReadOptions, Problem> {
         // The OpenAPI file has the long name: generated Go code with a parameter `r` is invalid.
@@ -73,6 +81,7 @@ impl ReadOptions {
             timeout: query.duration("timeout")?,
             touch: touch.transpose()?,
             w: query.number("w")?,
+            purpose: Purpose::of(headers),
             ..ReadOptions::default()
         }
         .with_times(headers)
@@ -101,7 +110,7 @@ pub(crate) async fn read(
     get = match purpose {
         Purpose::Get => get,
         Purpose::Put => get.before_put().for_write(w),
-        Purpose::Change => get.witnessed().for_write(w),
+        Purpose::Change => get.before_delete().for_write(w),
     };
     if let Some(r) = r {
         get = get.r(r);
@@ -271,11 +280,10 @@ async fn respond(
 /// A key without a value. The answer has a context, because a put after a delete needs it.
 pub(crate) fn absent(address: &Address, fetched: &Fetched) -> Problem {
     let Address { bucket, key } = address;
-    let doubt = if fetched.homes == 0 { ", but no home replica" } else { "" };
     Problem::new(
         StatusCode::NOT_FOUND,
         "absent",
-        format!("the key has no value ({} replicas answered{doubt})", fetched.replicas),
+        format!("the key has no value ({} replicas answered)", fetched.replicas),
         "To write it, put a value.",
     )
     .with(json::fetched(bucket, key, fetched))

@@ -91,7 +91,7 @@ impl Coordinator {
         let position = envelope.position();
         let partition = envelope.partition(&view, position);
         let members = partition.map(|it| core.partitions.members(it));
-        Ok(Context {
+        let mut context = Context {
             deadline: arrived + timeout,
             properties: view.buckets.get(envelope.bucket).clone(),
             demand: Demand::new(&view, core.cluster.me.id, envelope, scope)?,
@@ -108,7 +108,9 @@ impl Coordinator {
             bases: Vec::new(),
             write_queue: self.write_queue.clone(),
             trace,
-        })
+        };
+        context.apply_defaults(envelope.bucket);
+        Ok(context)
     }
 
     /// Checks a client's request, then coordinates or forwards it in a new task.

@@ -223,7 +223,7 @@ pub(super) fn follow_members(core: &Core, context: &mut Context, partition: Part
         context.sealed.clear();
     }
     // The next members may have joined since the request began, and their regions count.
-    if context.demand.local {
+    if !context.view.membership.regions().is_empty() {
         context.view = core.cluster.view();
     }
 }

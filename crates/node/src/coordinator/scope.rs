@@ -5,7 +5,7 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use dynkv_proto::{Conflict, Failure, FailureCode, Quorum as Named, ReadPurpose, Scope, majority};
+use dynkv_proto::{Failure, FailureCode, Level, Quorum as Named, ReadPurpose, Scope, majority};
 use dynkv_quorum::Groups;
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
@@ -33,8 +33,16 @@ pub(crate) struct Demand {
     pub(super) everywhere: bool,
     /// The bucket's quorum, if a read must see all its writes. That replaces the read's quorums.
     pub(super) all_writes: Option<Named>,
-    /// Whether a wrong "absent" would destroy a value: a condition in an `lww` bucket.
-    pub(super) needs_witness: bool,
+    /// The `w` of the bucket, with which a client of any region may have written.
+    least_w: u8,
+    /// The default of `r`, if it applies and need not meet all default writes by its number alone.
+    pub(super) default_r: Option<u8>,
+    /// The same for `w`.
+    pub(super) default_w: Option<u8>,
+    /// Whether a write follows the read, and must stay possible without any home replica.
+    pub(super) is_before_write: bool,
+    /// Whether a delete of all values follows the read.
+    pub(super) is_before_delete: bool,
     /// When the read before a put stops waiting for the proof that its key is absent.
     pub(super) proof_until: Option<Instant>,
 }
@@ -54,9 +62,9 @@ impl Demand {
         let needs_both = majority && envelope.conditional.is_some();
         let named = if needs_both { of_bucket } else { asked.unwrap_or(of_bucket) };
         let (local, remote) = (named.is_regional(), named == Named::Remote);
-        let needs_witness = envelope.conditional.is_some()
-            && view.buckets.get(envelope.bucket).conflict == Conflict::Lww;
-        let demand = Demand { scope, majority, local, remote, needs_witness, ..Demand::default() };
+        let is_before_write = envelope.is_write();
+        let demand =
+            Demand { scope, majority, local, remote, is_before_write, ..Demand::default() };
         if !local {
             return Ok(demand);
         }
@@ -89,12 +97,56 @@ impl Demand {
 }
 
 impl Context {
+    /// Adapts the `r` and `w` that `bucket` has not chosen to the replicas and the client's region.
+    ///
+    /// Two of three replicas always meet, and so do named quorums. Other requests
+    /// [prefer](Context::preferred) some home replicas.
+    pub(super) fn apply_defaults(&mut self, bucket: &str) {
+        self.demand.least_w = self.properties.w;
+        let has_regions = !self.view.membership.regions().is_empty();
+        let is_named = self.demand.majority || self.demand.local;
+        if is_named || !has_regions && self.members.homes.len() <= 3 {
+            return;
+        }
+        // Without a region, a majority of all replicas would refuse writes on both sides of a cut.
+        let is_placed = self.demand.region().is_some();
+        let near = self.members.homes.iter().filter(|home| is_placed && !self.is_far(home));
+        let is_raised = self.view.features.level() >= Level::SAFETY;
+        let least = if is_raised { majority(near.count()) as u8 } else { 0 };
+        let chosen = self.view.buckets.chosen_quorums(bucket);
+        if chosen.r.is_none() {
+            self.properties.r = self.properties.r.max(least);
+            self.demand.default_r = Some(self.properties.r);
+        }
+        if chosen.w.is_none() {
+            self.properties.w = self.properties.w.max(least);
+            self.demand.default_w = Some(self.properties.w);
+        }
+    }
+
+    /// The home replicas of which a write waits for a majority and a read for half, unless they
+    /// fail. There are none if the request's `number` is below its `default`.
+    ///
+    /// Invariant: while nothing fails, a default read meets each default write of its region.
+    /// Suppose that any two replicas were enough: `a` and a far replica acknowledge a put, because
+    /// `b` and `c` are slow. A get then reads `b` and `c`.
+    pub(super) fn preferred(&self, number: u8, default: Option<u8>) -> Vec<NodeId> {
+        if default.is_some_and(|default| number >= default) {
+            self.near().into_owned()
+        } else {
+            Vec::new()
+        }
+    }
+
     /// Adapts the demand to the purpose of a read of `bucket`.
     pub(super) fn read_for(&mut self, purpose: ReadPurpose, bucket: &str) {
+        self.demand.is_before_delete = purpose == ReadPurpose::BeforeDelete;
         if purpose == ReadPurpose::AllWrites {
             self.demand.all_writes = Some(self.view.buckets.quorum(bucket));
-        } else if purpose == ReadPurpose::BeforePut && !self.properties.require_context {
-            self.demand.proof_until = Some(self.deadline - self.time_left() / 2);
+        } else if purpose == ReadPurpose::BeforePut {
+            self.demand.is_before_write = true;
+            let may_guess = !self.properties.require_context;
+            self.demand.proof_until = may_guess.then(|| self.deadline - self.time_left() / 2);
         }
     }
 
@@ -103,8 +155,8 @@ impl Context {
         let (regions, homes) = (self.view.membership.regions(), &*self.members.homes);
         let (named, w) = match self.demand.all_writes {
             // A watch follows a majority, which a read of very few replicas could miss.
-            Some(named) => (named, self.properties.w.min(majority(homes.len()) as u8)),
-            None => (Named::None, self.properties.w),
+            Some(named) => (named, self.demand.least_w.min(majority(homes.len()) as u8)),
+            None => (Named::None, self.demand.least_w),
         };
         named.sees_all_writes(w, regions, homes, is_read)
     }

@@ -3,6 +3,8 @@
 //! A member that has missed the growth still counts with them. It may also keep writes that it has
 //! acknowledged alone. So they apply to each member until another one has seen it catch up.
 //!
+//! The default of `w` also rises when a cluster with many replicas enables [`Level::SAFETY`].
+//!
 //! A cluster that was founded without the feature `resilience` has counted the nodes of one host
 //! singly. That time is no stage: nodes store and send numbers of stages, and those of the last
 //! release count only the growths.
@@ -11,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_ring::{Change, Entry, History, Layout, Member, Membership, NodeId};
 
-use crate::{Feature, Level, quorum_hosts};
+use crate::{Feature, Features, Level, defaults::default_quorum, quorum_hosts};
 
 /// From this level on, quorums count hosts.
 const COUNTS_HOSTS: Level = Level(6);
@@ -23,6 +25,8 @@ pub(super) struct Counting {
     pub(super) replicas: usize,
     /// Whether the nodes of one host counted singly, because there were fewer hosts than replicas.
     pub(super) counts_nodes: bool,
+    /// The `w` of the buckets that had chosen none.
+    pub(super) default_w: usize,
 }
 
 impl Counting {
@@ -30,7 +34,12 @@ impl Counting {
         Counting {
             replicas: self.replicas.min(other.replicas),
             counts_nodes: self.counts_nodes || other.counts_nodes,
+            default_w: self.default_w.min(other.default_w),
         }
+    }
+
+    fn is_more_lenient_than(self, later: Counting) -> bool {
+        self.most_lenient(later) != later
     }
 }
 
@@ -48,6 +57,8 @@ pub struct FormerQuorums {
 #[derive(Default)]
 struct Replay<'a> {
     n: usize,
+    level: Level,
+    has_regions: bool,
     /// The host of each node; empty if the node has a host of its own.
     hosts: BTreeMap<NodeId, &'a str>,
 }
@@ -69,8 +80,10 @@ impl<'a> Replay<'a> {
             Change::Place { node, host, .. } => {
                 self.hosts.entry(*node).and_modify(|known| *known = host);
             }
-            other => match Layout::of(other) {
-                Some(Layout::Replicas(n)) => self.n = n.into(),
+            other => match (Layout::of(other), Feature::enabled_by(other)) {
+                (Some(Layout::Replicas(n)), _) => self.n = n.into(),
+                (Some(Layout::Regions(_)), _) => self.has_regions = true,
+                (_, Some(feature)) => self.level = self.level.max(feature.level()),
                 _ => return false,
             },
         }
@@ -86,7 +99,11 @@ impl<'a> Replay<'a> {
         let distinct = self.hosts.values().filter(|host| host.is_empty() || seen.insert(**host));
         let replicas = self.n.min(self.hosts.len());
         let hosts = distinct.take(self.n).count();
-        Counting { replicas, counts_nodes: hosts < self.n && hosts < self.hosts.len() }
+        Counting {
+            replicas,
+            counts_nodes: hosts < self.n && hosts < self.hosts.len(),
+            default_w: default_quorum(self.level, self.has_regions, self.n as u8).into(),
+        }
     }
 }
 
@@ -94,7 +111,8 @@ impl FormerQuorums {
     /// Finds the stages. `membership` must be the fold of `history`.
     pub fn fold(history: &History, membership: &Membership) -> FormerQuorums {
         let ignored = BTreeSet::from_iter(membership.ignored().iter().map(|it| &it.entry));
-        let mut replay = Replay::default();
+        let first_level = level_of_founding(history);
+        let mut replay = Replay { level: first_level, ..Replay::default() };
         let mut stages = Vec::new();
         let mut before_disk = BTreeMap::new();
         let mut latest: Option<Counting> = None;
@@ -108,12 +126,10 @@ impl FormerQuorums {
                 continue;
             }
             let now = replay.counting();
-            stages.extend(latest.replace(now).filter(|before| {
-                before.replicas < now.replicas || before.counts_nodes && !now.counts_nodes
-            }));
+            stages.extend(latest.replace(now).filter(|before| before.is_more_lenient_than(now)));
         }
         let counted_singly =
-            if has_always_counted_hosts(history) { BTreeSet::new() } else { sharing(membership) };
+            if first_level >= COUNTS_HOSTS { BTreeSet::new() } else { sharing(membership) };
         FormerQuorums { stages, before_disk, counted_singly }
     }
 
@@ -149,16 +165,13 @@ impl FormerQuorums {
     }
 }
 
-/// Whether the founding itself has enabled [`COUNTS_HOSTS`]. Its features precede its disks, and no
+/// The level that the founding itself has enabled. Its features precede its disks, and no
 /// node acknowledges a write before the history names its disk. A migration has another issuer.
-fn has_always_counted_hosts(history: &History) -> bool {
+fn level_of_founding(history: &History) -> Level {
     let founding = history.entries().find(|entry| matches!(entry.change(), Change::Create(_)));
     let founder = founding.map(Entry::issuer);
     let first = history.entries().take_while(|it| !matches!(it.change(), Change::Disk { .. }));
-    first
-        .filter(|entry| Some(entry.issuer()) == founder)
-        .filter_map(|entry| Feature::enabled_by(entry.change()))
-        .any(|feature| feature.level() == COUNTS_HOSTS)
+    Features::of_entries(first.filter(|entry| Some(entry.issuer()) == founder)).level()
 }
 
 /// The members that have a disk, and count as one with another such member.

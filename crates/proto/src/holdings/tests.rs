@@ -23,6 +23,12 @@ impl Cluster {
     }
 
     fn founded_at(level: Level, members: &str, replicas: u8) -> Cluster {
+        let region = |zone: char| (zone.into(), if zone < 'x' { "eu" } else { "us" }.into());
+        let regions = Layout::Regions("abcdxyz".chars().map(region).collect());
+        Cluster::founded_with(Some(regions), level, members, replicas)
+    }
+
+    fn founded_with(regions: Option<Layout>, level: Level, members: &str, replicas: u8) -> Cluster {
         let member = |id: &NodeId| {
             Member::new(*id).with_host(&id.as_str()[..1]).with_zone(&id.as_str()[..1])
         };
@@ -33,11 +39,10 @@ impl Cluster {
             replicas,
             members: ids::<Vec<_>>(members).iter().map(member).collect(),
         };
-        let region = |zone: char| (zone.into(), if zone < 'x' { "eu" } else { "us" }.into());
-        let regions = Layout::Regions("abcdxyz".chars().map(region).collect());
         let named = [Quorum::Majority, Quorum::Local, Quorum::Remote];
-        let changes = [Change::Create(founding), regions.to_change().unwrap()]
+        let changes = [Change::Create(founding)]
             .into_iter()
+            .chain(regions.map(|regions| regions.to_change().unwrap()))
             .chain(level.features().map(|feature| feature.to_change()))
             .chain(named.map(|quorum| BucketQuorum::new(quorum.name(), quorum).to_change()));
         let (mut history, issuer) = (History::new(), ids::<Vec<_>>(members)[0]);
@@ -174,6 +179,38 @@ fn host_that_has_counted_singly_must_catch_up() {
         holdings.awaits_voucher(&ids::<Vec<_>>("b1 b2"))
     };
     assert_eq!([None, Some(""), Some("b1 b2")].map(is_awaited), [false, true, false]);
+}
+
+/// Before the level, two of five replicas could acknowledge a write.
+#[test]
+fn higher_default_counts_only_after_members_have_caught_up() {
+    const ALL: &str = "a b c d e";
+    let founded = |level| {
+        let cluster = Cluster::founded_with(None, level, ALL, 5);
+        let disks = ids::<Vec<_>>(ALL).into_iter().map(|node| Change::Disk { node, disk: 9 });
+        disks.fold(cluster, Cluster::then)
+    };
+    let safety = Feature::from_number(Level::SAFETY.0).unwrap();
+    let enabled = || founded(Level::FLOOR).then(safety.to_change());
+    let without_two = |cluster: Cluster, laggards: &str| {
+        let laggards = Vec::from_iter(ids::<Vec<_>>(laggards).into_iter().map(|node| (node, 0)));
+        let cluster = cluster.told("a b c", 0, ALL);
+        cluster.with("a", |it| it.laggards = Some(laggards.clone())).has_all("")
+    };
+    assert_eq!(without_two(founded(Level::FLOOR), "a"), "no");
+    assert_eq!(without_two(enabled(), "a d e"), "unknown");
+    assert_eq!(without_two(enabled(), "a"), "yes");
+    assert_eq!(without_two(founded(Level::SAFETY), ALL), "yes");
+}
+
+#[test]
+fn conditions_need_a_majority_of_the_holders() {
+    let decides = |replicas, holders, up| {
+        let holdings = Cluster::new("a b c", replicas).told("a b c", 0, holders).holdings();
+        word(&holdings.decides(&ids(up)))
+    };
+    assert_eq!([decides(3, "a b c", "a b"), decides(3, "a b c", "a")], ["yes", "no"]);
+    assert_eq!(decides(2, "a b", "a c"), "no");
 }
 
 fn set_w(w: &str) -> Change {

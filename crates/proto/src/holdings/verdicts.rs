@@ -6,7 +6,10 @@ use dynkv_quorum::Groups;
 use dynkv_ring::{NodeId, PartitionId};
 
 use super::{ByHost, Holdings, Placement, QuorumRule, former::Counting};
-use crate::{Fate, Holder, Quorum, are_keepers_limited, most_replicas, waits_for_disks};
+use crate::{
+    DEFAULT_QUORUM_MIN, Fate, Holder, Quorum, are_keepers_limited, majority, most_replicas,
+    waits_for_disks,
+};
 
 /// The answer to a question about copies. Only a yes may count as complete, or delete anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,12 +122,18 @@ impl Holdings {
         }
         let lagging = absent.iter().filter_map(|node| Some((*node, self.former_counting(node)?)));
         let lagging = Vec::from_iter(lagging);
-        let Some(replicas) = lagging.iter().map(|(_, former)| former.replicas).min() else {
+        let countings = lagging.iter().map(|(_, former)| *former);
+        let Some(Counting { replicas, default_w, .. }) = countings.reduce(Counting::most_lenient)
+        else {
             return Answer::Yes;
         };
         let singly = lagging.iter().filter(|(_, former)| former.counts_nodes).map(|(node, _)| node);
         let further: usize = self.by_host(singly).values().map(|nodes| nodes.len() - 1).sum();
-        let rules = self.rules(buckets);
+        let mut rules = self.rules(buckets);
+        // A rule does not tell whether its `w` is chosen.
+        for rule in rules.iter_mut().filter(|rule| rule.w == self.default_w()) {
+            rule.w = rule.w.min(default_w);
+        }
         let hosts = self.by_host(absent);
         let rule = self.iter().find_map(|(_, placement)| {
             let out = homes_where(placement, |home| absent.contains(home));
@@ -138,6 +147,10 @@ impl Holdings {
                 "{nodes} may have acknowledged a write to {rule} alone: the cluster once had smaller quorums, and no member has seen {them} catch up since"
             ))
         })
+    }
+
+    fn default_w(&self) -> usize {
+        self.buckets.get("").w.into()
     }
 
     fn why_disks_are_missed(&self) -> Option<String> {
@@ -165,7 +178,11 @@ impl Holdings {
     fn former_counting(&self, node: &NodeId) -> Option<Counting> {
         // A node acknowledges nothing before the history names its disk.
         self.membership.member(node)?.disk?;
-        let singly = Counting { replicas: most_replicas(&self.membership), counts_nodes: true };
+        let singly = Counting {
+            replicas: most_replicas(&self.membership),
+            counts_nodes: true,
+            default_w: DEFAULT_QUORUM_MIN.into(),
+        };
         let singly = self.may_keep_lone_writes(node).then_some(singly);
         self.former
             .after(self.passed(node))
@@ -280,6 +297,19 @@ impl Holdings {
                 } else {
                     self.unmet(rule, (partition, placement), region, &left)
                 }
+            })
+        })
+    }
+
+    /// Whether the nodes that are `up` can decide conditional writes in all partitions.
+    pub fn decides(&self, up: &BTreeSet<NodeId>) -> Answer {
+        self.judge(|partition, placement| {
+            let left = self.left(placement, |it| up.contains(it)).len();
+            let needed = majority(placement.holders.len());
+            (left < needed).then(|| {
+                format!(
+                    "they need {needed} home replicas, and partition {partition} is left with {left}"
+                )
             })
         })
     }

@@ -31,25 +31,26 @@ fn key_out_of_reach_is_not_called_absent() {
     // At the same time, because the commands wait for the stopped nodes.
     thread::scope(|scope| {
         for read in ["get", "get --touch 1h", "map get", "counter get"] {
-            scope.spawn(move || {
-                dyn_(&format!("{read} b/k")).fails(5, "it may exist");
-                let ran = dyn_(&format!("{read} b/k --json"));
-                let found: Value = serde_json::from_slice(&ran.stdout).unwrap();
-                assert!(ran.code == Some(5) && found["home_replicas"] == 0, "{read}: {ran:?}");
-            });
+            scope.spawn(move || dyn_(&format!("{read} b/k")).fails(3, "A blind put still works"));
         }
+        scope.spawn(|| dyn_("put b/k mine --if-absent").fails(3, "home replicas"));
         for change in ["touch --ttl 1h", "delete", "counter delete", "map clear"] {
             scope.spawn(move || dyn_(&format!("{change} b/k")).fails(3, "home replica"));
         }
         dyn_(&format!("get {absent}")).fails(1, "does not exist");
         let ran = dyn_(&format!("get b/k {absent}"));
-        assert!(ran.code == Some(5) && ran.stderr.contains("1 not found, 1 may exist"), "{ran:?}");
+        assert!(ran.code == Some(5) && ran.stderr.contains("1 not found, 1 failed"), "{ran:?}");
     });
+
+    let added = dyn_("counter add b/k 1");
+    assert!(added.stderr.contains("to tell the sum"), "{added:?}");
+    assert_eq!(added.ok(), "");
+    dyn_("counter get b/k").fails(3, "home replicas");
 
     let Some(browser) = Browser::start(1280) else {
         return dynkv_tests::skip("chromium and chromedriver are not installed");
     };
     browser.open(&format!("http://{}/#keys/b/k", ready["http"].as_str().unwrap()));
-    let shown = browser.until_shown("the key may exist");
+    let shown = browser.until_shown("what the key holds");
     assert!(!shown.contains("has no value"), "{shown}");
 }

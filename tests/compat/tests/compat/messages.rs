@@ -405,6 +405,7 @@ fn messages_keep_their_numbers_and_bytes() {
     message(&mut pins, "ExpiringReply", listed);
     pins.bytes("ReadPurpose::AllWrites", &ReadPurpose::AllWrites.to_body());
     pins.bytes("ReadPurpose::BeforePut", &ReadPurpose::BeforePut.to_body());
+    pins.bytes("ReadPurpose::BeforeDelete", &ReadPurpose::BeforeDelete.to_body());
     message(
         &mut pins,
         "BucketSizes",

@@ -89,9 +89,10 @@ pub(crate) fn check(
 ) -> Result<(), Violation> {
     let (slack, views_agree) = (Slack::of(plan), views_agree(plan));
     for (key, requests) in &journal.of_key {
-        // Strict quorums order conditional writes under every fault that spares the disks.
-        let Circumstances { disks_lost, disk_replaced, .. } = circumstances;
-        let is_ordered = views_agree || is_strict(key) && disks_lost == 0 && !disk_replaced;
+        // Conditional writes are ordered under every fault that spares their copies.
+        let Circumstances { disks_lost, disk_replaced, two_disks, .. } = circumstances;
+        let keeps_copies = key.bucket.disks(two_disks) > 0 && disks_lost == 0 && !disk_replaced;
+        let is_ordered = views_agree || keeps_copies;
         let verdict = match requests.counts.is_empty() {
             true => Checker::new(key, requests, circumstances, slack, clock)
                 .check(is_ordered, views_agree),

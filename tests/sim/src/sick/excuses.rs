@@ -16,6 +16,7 @@ pub(super) fn excuse(
         (_, Quorum::Local | Quorum::Remote, _) if !layout.has_regions() => {
             "`local` and `remote` need regions"
         }
+        (Layout::Five, Quorum::Majority, _) => "the default numbers are a majority already",
         (.., Crowd) if layout.has_regions() || fault == Fault::ReadsSlow => {
             "far nodes and slow disks add to the time of a failover"
         }
@@ -28,14 +29,11 @@ pub(super) fn excuse(
         | (Layout::Region, Quorum::None | Quorum::Local, Watch | Synced) => {
             "it needs all writes, and the other region may acknowledge some alone"
         }
-        (Layout::Region, Quorum::Majority, _) if names_keys => {
+        (Layout::Region, Quorum::Majority, _) | (Layout::Region, _, Condition) if names_keys => {
             "half of the replicas are no majority"
         }
         (Layout::Region, Quorum::Remote, _) if names_keys && !only_reads => {
             "a `remote` write needs the other region"
-        }
-        (Layout::Region, _, Condition) if fault == Fault::Restarting => {
-            "without a majority, it needs every replica that does not count as down yet"
         }
         (Layout::Region, _, Space) if fault == Fault::Restarting => {
             "a node that has restarted frees nothing until it has heard the clocks of most hosts"
@@ -46,7 +44,9 @@ pub(super) fn excuse(
 
 /// The factor by which the limits of a cell grow, because even healthy nodes answer late.
 pub(super) fn slowness(Row { fault, layout, quorum, .. }: Row, operation: Operation) -> u32 {
-    let stays_near = quorum.is_regional() && operation != Operation::Condition;
+    let is_plain = matches!(operation, Operation::Get | Operation::Put | Operation::Delete);
+    let is_default = quorum == Quorum::None && is_plain;
+    let stays_near = is_default || quorum.is_regional() && operation != Operation::Condition;
     match (fault, layout) {
         (Fault::ReadsSlow, _) => 12,
         // A page waits for all partitions that the join has sealed.
@@ -55,7 +55,7 @@ pub(super) fn slowness(Row { fault, layout, quorum, .. }: Row, operation: Operat
         {
             8
         }
-        (_, Layout::Near | Layout::Far) if stays_near && quorum == Quorum::Local => 2,
+        (_, Layout::Near | Layout::Far) if stays_near && quorum != Quorum::Remote => 2,
         (_, Layout::Near | Layout::Far) => 5,
         // The request may try each far node, until the cut is noticed.
         (_, Layout::Region) if !stays_near => 12,

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 use crate::{
     disk::{Sickness, Speed},
     regions::EAST,
+    run::REPLICAS,
     world::World,
 };
 
@@ -68,6 +69,8 @@ pub enum Layout {
     Home,
     /// It is one of five nodes, and no replica of the keys that requests name.
     Unrelated,
+    /// It is one of five nodes that all have each key.
+    Five,
     /// It is one of three hosts with two nodes each.
     Host,
     /// It is one of three nodes in the clients' region. A second region is 80 ms away.
@@ -86,10 +89,18 @@ impl Layout {
     pub(super) fn size(self) -> (usize, usize) {
         match self {
             Layout::Home => (3, 3),
-            Layout::Unrelated => (5, 5),
+            Layout::Unrelated | Layout::Five => (5, 5),
             Layout::Host => (6, 3),
             Layout::Near | Layout::Far | Layout::Region => (6, 6),
             Layout::Large => (12, 12),
+        }
+    }
+
+    pub(super) fn replicas(self) -> u8 {
+        match self {
+            Layout::Five => 5,
+            Layout::Near | Layout::Far | Layout::Region => 6,
+            _ => REPLICAS,
         }
     }
 

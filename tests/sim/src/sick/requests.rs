@@ -31,12 +31,7 @@ pub(super) fn values(read: &Fetched) -> Vec<String> {
 }
 
 async fn fetch(probe: &Probe, (bucket, key): &(&str, String)) -> Judged<Fetched> {
-    let mut get = probe.client().get(*bucket, key.clone());
-    // Two of six replicas may both lack a write that most have.
-    if probe.row.quorum == Quorum::None && matches!(probe.row.layout, Layout::Near | Layout::Far) {
-        get = get.r(3);
-    }
-    probe.done("a get", get).await
+    probe.done("a get", probe.client().get(*bucket, key.clone())).await
 }
 
 /// Reads a key, and compares its value.

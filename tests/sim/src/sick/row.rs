@@ -22,7 +22,6 @@ use crate::{
     checker::Violation,
     plan::WARM_UP_MS_MIN,
     regions::{self, EAST, ROUND_TRIP, WEST},
-    run::REPLICAS,
     world::{World, machine_of, simulate},
 };
 
@@ -192,7 +191,7 @@ impl Row {
                 .for_each(|it| world.network.move_far(world.hosts[*it].address.ip(), ROUND_TRIP));
         }
         let locate = |client| if has_regions { regions::beside(&client, 0) } else { client };
-        world.create_cluster(PARTITIONS, if has_regions { 6 } else { REPLICAS }, 1).await;
+        world.create_cluster(PARTITIONS, self.layout.replicas(), 1).await;
         // The node that joins later has the index `members`, and so shares the first host.
         let sick_host = match self.layout {
             Layout::Near => EAST[1 + self.seed as usize % 2],

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynkv_client::{Client, Error};
-use dynkv_proto::{BucketChange, BucketDeleteWins, Conflict, Digest, Lifetime};
+use dynkv_proto::{BucketDeleteWins, Lifetime};
 use dynkv_ring::{Change, Position};
 use dynkv_sim::world::{World, simulate};
 use tokio::time::{Instant, sleep};
@@ -51,19 +51,18 @@ fn cart_stays_writable_but_nothing_else_trusts_fallbacks() {
         let (mut world, client, homes) = start(None).await;
         homes.iter().for_each(|home| world.kill(*home));
         let get = || client.get("b", "k");
-        let read = get().await.unwrap();
+        let refusal = get().await.unwrap_err();
+        assert!(refusal.to_string().contains("A blind put still works"), "{refusal}");
+        let read = get().before_put().await.unwrap();
         assert!(read.is_absent() && read.homes == 0 && read.is_guess(), "{read:?}");
-        sleep(5 * SECOND).await;
-        let begun = Instant::now();
-        assert!(get().touch(Lifetime::ForMs(1_000)).await.unwrap().is_absent());
-        assert!(begun.elapsed() < SECOND / 2, "{:?}", begun.elapsed());
 
-        assert_not_done(&get().before_delete().await);
-        assert_not_done(&get().touch(Lifetime::ForMs(1_000)).witnessed().await);
+        assert_not_done(&get().touch(Lifetime::ForMs(1_000)).await);
         assert_not_done(&get().all_writes().await);
         assert_not_done(&client.change("b", "k").remove("milk").await);
-        client.put("b", "k", "new").context(&read.context).await.unwrap();
-        assert_eq!(get().before_delete().await.unwrap().value().unwrap(), "new");
+        client.put("b", "k", "new").replacing().await.unwrap();
+        assert_eq!(get().await.unwrap().value().unwrap(), "new");
+        // It would leave the old value.
+        assert_not_done(&client.delete("b", "k").await);
 
         homes.iter().for_each(|home| world.start(*home));
         sleep(15 * SECOND).await;
@@ -72,18 +71,33 @@ fn cart_stays_writable_but_nothing_else_trusts_fallbacks() {
 }
 
 #[test]
-fn condition_destroys_no_value_in_an_lww_bucket() {
-    for conflict in [Conflict::Lww, Conflict::default()] {
-        simulate(async {
-            let mut change = BucketChange::new("b");
-            change.conflict = Some(conflict);
-            let (mut world, client, homes) = start(Some(change.to_change())).await;
-            homes.iter().for_each(|home| world.kill(*home));
-            sleep(10 * SECOND).await;
-            let put = client.put("b", "k", "new").if_tag(Digest::default()).await;
-            assert_eq!(put.is_ok(), conflict != Conflict::Lww, "{put:?}");
-        });
-    }
+fn name_with_an_owner_is_not_given_away() {
+    simulate(async {
+        let (mut world, client, homes) = start(None).await;
+        homes.iter().for_each(|home| world.kill(*home));
+        sleep(10 * SECOND).await;
+        assert_not_done(&client.put("b", "k", "new").if_absent().await);
+    });
+}
+
+#[test]
+fn fallbacks_take_additions_but_tell_no_sum() {
+    simulate(async {
+        let (mut world, client, homes) = start(None).await;
+        client.delete("b", "k").w(3).await.unwrap();
+        assert_eq!(client.count("b", "k", 1_000).w(3).await.unwrap().count(), Some(1_000));
+        homes.iter().for_each(|home| world.kill(*home));
+        sleep(10 * SECOND).await;
+        for _ in 0..2 {
+            assert_eq!(client.count("b", "k", 1).await.unwrap().count(), None);
+        }
+        client.change("b", "k").assign("name", "x").await.unwrap();
+        assert_not_done(&client.get("b", "k").await);
+
+        homes.iter().for_each(|home| world.start(*home));
+        sleep(15 * SECOND).await;
+        assert_eq!(client.count("b", "k", 1).await.unwrap().count(), Some(1_003));
+    });
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod clients;
 mod conditions;
 mod counters;
 mod data;
+mod defaults;
 mod dials;
 mod disks;
 mod distance;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use dynkv_admin::export::{Keys, Options, Step};
-use dynkv_client::proto::{Buckets, ContextToken, check_bucket_name};
+use dynkv_client::proto::{Buckets, ContextToken, DEFAULT_QUORUM_MIN, check_bucket_name};
 use dynkv_client::{Client, Fetched};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -23,6 +23,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::import::format;
 use crate::import::origin::origin;
+use crate::import::properties::unchosen_names;
 use crate::json;
 use crate::nodes::{ANSWER_WITHIN, ask_status};
 use crate::signals::Stop;
@@ -139,13 +140,31 @@ impl Export {
     }
 }
 
+/// The properties of a bucket, without the quorums that should follow the importing cluster.
+fn properties(buckets: &Buckets, bucket: &str) -> Value {
+    let set = buckets.get(bucket);
+    let mut chosen = buckets.chosen_quorums(bucket);
+    // A cluster with fewer replicas has lower defaults, which these parts could exceed.
+    if set.pr > DEFAULT_QUORUM_MIN {
+        chosen.r = Some(set.r);
+    }
+    if set.pw.max(chosen.dw.unwrap_or(0)) > DEFAULT_QUORUM_MIN {
+        chosen.w = Some(set.w);
+    }
+    let mut properties = json::bucket(bucket, set);
+    if let Some(members) = properties.as_object_mut() {
+        members.retain(|name, _| !unchosen_names(&chosen).contains(&name.as_str()));
+    }
+    properties
+}
+
 /// The first line, with the members of `source` and the `chosen` buckets, or all.
 fn header(source: Value, buckets: &Buckets, chosen: &[String]) -> Value {
     let is_chosen = |name: &str| chosen.is_empty() || chosen.iter().any(|chosen| chosen == name);
     let wanted = buckets.iter().filter(|(name, _)| is_chosen(name));
     let mut rest = json!({
         "time_ms": now_ms(),
-        "buckets": wanted.map(|(name, set)| json::bucket(name, set)).collect::<Vec<_>>(),
+        "buckets": wanted.map(|(name, _)| properties(buckets, name)).collect::<Vec<_>>(),
     });
     let mut format = format::OF_VALUES;
     for (name, ttl_ms) in buckets.ttls_ms().filter(|(name, _)| is_chosen(name)) {

@@ -1,11 +1,11 @@
 //! Answers the questions of a read's [decisions](super::decisions) from the state of this node.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::VecDeque,
     time::{Duration, Instant},
 };
 
-use dynkv_proto::State;
+use dynkv_proto::{Content, State};
 use dynkv_ring::NodeId;
 
 use crate::{
@@ -66,18 +66,6 @@ impl Facts<NodeId> for Situation<'_> {
         losses::waits(&self.context.view, &self.context.members)
     }
 
-    /// While the home replicas span fewer hosts than planned, fewer faults kill them than the
-    /// operator expects.
-    fn needs_witness(&self) -> bool {
-        let membership = &self.context.view.membership;
-        let hosts = |nodes: &[NodeId]| {
-            let members = nodes.iter().filter_map(|node| membership.member(node));
-            BTreeSet::from_iter(members.map(|state| state.member.host_id())).len()
-        };
-        let planned = membership.ring().homes(self.key.partition);
-        self.context.demand.needs_witness || hosts(&self.context.members.homes) < hosts(planned)
-    }
-
     fn sees_all_writes(&self, is_read: impl Fn(&NodeId) -> bool) -> bool {
         self.context.sees_all_writes(is_read)
     }
@@ -88,6 +76,10 @@ impl Facts<NodeId> for Situation<'_> {
 
     fn has_unexpired_value(&self) -> bool {
         self.state.visible_at(self.core.passed_ms()).next().is_some()
+    }
+
+    fn has_map(&self) -> bool {
+        self.state.visible_at(0).any(|(dot, version)| version.content(dot) != Content::Value)
     }
 
     fn has_promised(&self, home: NodeId) -> bool {

@@ -44,7 +44,8 @@ impl Read<'_> {
                 asked("home replicas are slow, and may have a later value than the other nodes")
             }
             Lack::Witnesses => {
-                asked("no value was found, but too few home replicas answer to call the key absent")
+                let lack = asked("too few home replicas answer to tell what the key holds");
+                format!("{lack}. A blind put still works")
             }
             Lack::Homes { got, need } => too_few(got, need, "home replicas", "--pr"),
             Lack::Replicas { got, need } => too_few(got, need, "replicas", "-r"),

@@ -139,7 +139,8 @@ impl<'a> Read<'a> {
         let homes = &context.members.homes;
         let mut others: Vec<NodeId> = homes.iter().copied().filter(|home| *home != me).collect();
         core.peers.sort_by_latency(&mut others);
-        if context.demand.local {
+        let goal = goal(me, context, need, round);
+        if context.demand.local || !goal.preferred.is_empty() {
             context.near_first(&mut others);
         }
         let place = context.place(me);
@@ -148,7 +149,6 @@ impl<'a> Read<'a> {
             Place::Fallback(homes) => homes.first().copied().unwrap_or(me),
         };
         let own = Contact { node: me, slot, durable: false };
-        let goal = goal(me, context, round);
         let mut read = Read {
             core,
             context,
@@ -415,7 +415,7 @@ impl<'a> Read<'a> {
 
     /// See [`Decisions::homes_to_report`].
     pub(super) fn homes_to_report(&self) -> u8 {
-        self.decisions.homes_to_report(&self.facts())
+        self.decisions.homes_to_report()
     }
 
     /// See [`Decisions::promisers`].
@@ -424,15 +424,29 @@ impl<'a> Read<'a> {
     }
 }
 
-fn goal<'a>(me: NodeId, context: &'a Context, round: Option<&PromiseRound>) -> Goal<'a, NodeId> {
-    let purpose = match context.demand.proof_until {
-        _ if context.demand.all_writes.is_some() => Purpose::AllWrites,
-        Some(until) => Purpose::BeforePut { proof_until: until.into_std() },
-        None => Purpose::Plain,
+fn goal<'a>(
+    me: NodeId,
+    context: &'a Context,
+    need: Need,
+    round: Option<&PromiseRound>,
+) -> Goal<'a, NodeId> {
+    let (demand, homes) = (&context.demand, &context.members.homes);
+    let purpose = if demand.all_writes.is_some() {
+        Purpose::AllWrites
+    } else if demand.is_before_write {
+        Purpose::BeforeWrite { proof_until: demand.proof_until.map(Instant::into_std) }
+    } else if demand.is_before_delete {
+        Purpose::BeforeDelete
+    } else {
+        Purpose::Plain
     };
+    let regions = context.view.membership.regions();
+    let asks_regions = demand.is_before_delete && !regions.is_empty();
     Goal {
         me,
-        homes: &context.members.homes,
+        homes,
+        preferred: context.preferred(need.replicas, demand.default_r),
+        regions: if asks_regions { regions.split(homes) } else { Vec::new() },
         purpose,
         promises: round.map(|round| round.needed),
         begun: Instant::now().into_std(),

@@ -32,7 +32,7 @@ pub(crate) struct PromiseRound {
 pub(crate) struct Replies {
     pub(super) promised: BTreeSet<NodeId>,
     /// The replicas that cannot store the write, or have no copy of the partition yet.
-    pub(crate) unable: BTreeSet<NodeId>,
+    pub(super) unable: BTreeSet<NodeId>,
     /// The highest ballot that has a promise in place of this one.
     pub(crate) rival: Option<Ballot>,
 }

@@ -106,10 +106,11 @@ pub(super) fn write_quorum(
     (w, dw, pw): (Option<u8>, Option<u8>, Option<u8>),
 ) -> Result<BucketProperties, Failure> {
     let (view, homes) = (&context.view, &context.members.homes);
+    let chosen_dw = view.buckets.chosen_quorums(&key.bucket).dw;
     let mut properties = effective_properties(context, |properties| {
         properties.w = w.unwrap_or(properties.w);
         // A lower w lowers dw and pw with it, unless the request sets them.
-        properties.dw = dw.unwrap_or(properties.dw.min(properties.w));
+        properties.dw = dw.unwrap_or(chosen_dw.unwrap_or(u8::MAX).min(properties.w));
         properties.pw = pw.unwrap_or(properties.pw.min(properties.w));
     })?;
     if losses::waits(view, &context.members) {

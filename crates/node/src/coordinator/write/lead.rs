@@ -46,9 +46,6 @@ use crate::{
 /// For this time after its disk was late, a node leaves first attempts to the other replicas.
 const DISK_LATE_FOR: Duration = Duration::from_secs(1);
 
-/// With sloppy quorums, a write waits this long for replicas that answer but do not serve.
-const SEAL_PATIENCE: Duration = Duration::from_millis(200);
-
 /// A conditional write that has passed all checks.
 struct Leader<'a> {
     core: &'a Core,
@@ -62,8 +59,8 @@ struct Lessons {
     began_at: Instant,
     /// The next ballot must be later.
     floor: HybridTime,
-    /// The home replicas without which a sloppy write goes on.
-    unable: BTreeSet<NodeId>,
+    /// Why the latest ballot got too few promises, unless a rival has outbid it.
+    shortfall: Option<Failure>,
 }
 
 /// The answers of the replicas to one ballot.
@@ -177,11 +174,8 @@ impl Leader<'_> {
     /// Tries ballots until the version is in this node's copy, or the write is refused. Returns the
     /// result of [`claim`](Leader::claim).
     async fn propose(&mut self) -> Result<(Written, Option<PutId>), Failure> {
-        let mut lessons = Lessons {
-            began_at: Instant::now(),
-            floor: self.write.new.seen_time,
-            unable: BTreeSet::new(),
-        };
+        let mut lessons =
+            Lessons { began_at: Instant::now(), floor: self.write.new.seen_time, shortfall: None };
         while !self.context.time_left().is_zero() {
             self.check_disk()?;
             if let Some(proposal) = self.try_ballot(&mut lessons).await? {
@@ -196,7 +190,8 @@ impl Leader<'_> {
             }
         }
         let message = "other nodes kept leading writes of this key: try again".into();
-        Err(failure(&self.context.view, FailureCode::Timeout, message))
+        let outbid = || failure(&self.context.view, FailureCode::Timeout, message);
+        Err(lessons.shortfall.unwrap_or_else(outbid))
     }
 
     /// `None`: nothing was written, and another ballot may succeed.
@@ -252,14 +247,11 @@ impl Leader<'_> {
         let now = core.now();
         let homes = self.context.members.homes.clone();
         let properties = effective_properties(&self.context, |_| {})?.capped(homes.len() as u8);
-        let pw = homes.len().min(self.write.quorum.pw.into());
-        let is_strict =
-            self.context.demand.majority || usize::from(properties.pr) + pw > homes.len();
         let round = PromiseRound {
             ballot,
             if_tag: self.write.new.operation.if_tag().unwrap_or_default(),
             tombstone: !self.write.new.operation.adds_data(),
-            needed: self.promises_needed(is_strict, lessons),
+            needed: majority(homes.len()) as u8,
             epoch: self.context.members.epoch,
             replies: Default::default(),
         };
@@ -277,26 +269,20 @@ impl Leader<'_> {
         let is_promised = promisers.len() >= round.needed.into();
         let shortfall = (!is_promised).then(|| read.without_promises());
         let merged = read.into_merged();
-        let replies = std::mem::take(&mut *round.replies.lock());
-        lessons.unable.extend(replies.unable);
+        let rival = round.replies.lock().rival;
         if let Err(Missed::Failed(failure)) = met {
-            let needs_fewer = self.promises_needed(is_strict, lessons) < round.needed;
-            return if needs_fewer { Ok(None) } else { Err(failure) };
+            return Err(failure);
         }
-        if met.is_err() || !is_promised && replies.rival.is_none() {
-            if lessons.began_at.elapsed() >= SEAL_PATIENCE {
-                lessons.unable.extend(&sealed);
+        if met.is_err() || !is_promised && rival.is_none() {
+            match shortfall {
+                Some(shortfall) if sealed.is_empty() => return Err(shortfall),
+                shortfall => lessons.shortfall = shortfall,
             }
-            if met.is_err() || self.promises_needed(is_strict, lessons) >= round.needed {
-                if let Some(shortfall) = shortfall.filter(|_| sealed.is_empty()) {
-                    return Err(shortfall);
-                }
-                wait_for_next_members(core, &mut self.context, self.write.key.partition, sealed)
-                    .await;
-            }
+            wait_for_next_members(core, &mut self.context, self.write.key.partition, sealed).await;
             return Ok(None);
         }
-        lessons.floor = replies.rival.map_or(ballot.0, |rival| rival.0);
+        lessons.shortfall = None;
+        lessons.floor = rival.map_or(ballot.0, |rival| rival.0);
         Ok(Some(Collected { merged, promisers, needed: round.needed }))
     }
 
@@ -344,17 +330,6 @@ impl Leader<'_> {
             Err(unknown) if self.write.new.facts.conflict == Conflict::Lww => Err(unknown),
             Err(_) => Ok(own_ms),
         }
-    }
-
-    /// A majority of the home replicas. With sloppy quorums, it is at most the number of those that
-    /// can take part. A silent replica can, until it counts as down: it may be leading, too.
-    fn promises_needed(&self, is_strict: bool, lessons: &Lessons) -> u8 {
-        let (core, homes) = (self.core, &self.context.members.homes);
-        let is_up = |home: NodeId| home == core.cluster.me.id || core.peers.is_reachable(home);
-        let able = homes.iter().filter(|home| is_up(**home) && !lessons.unable.contains(home));
-        let majority = majority(homes.len());
-        let needed = if is_strict { majority } else { majority.min(able.count()) };
-        needed as u8
     }
 
     /// How long the write waits for this node's disk before another replica should lead it. Later

@@ -15,6 +15,7 @@ mod replicate;
 pub(super) mod reply;
 pub(super) mod retry;
 mod send;
+mod sums;
 pub(super) mod touch;
 
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
@@ -70,7 +71,8 @@ pub(super) async fn coordinate(
         let own_ms = core.env.wall_ms();
         new.wall_ms = now.map_or(own_ms, |now| own_ms.min(now.latest_ms).max(now.earliest_ms));
         new.facts.clock_ms = Some(new.wall_ms);
-        if let Some(read) = new.first_read() {
+        if let Some(read) = new.first_read().or_else(|| sums::read_first(core, &context, key, new))
+        {
             new.note_read(Box::pin(read_first(core, &mut context, key, read, quorum)).await?);
             new.facts.merged_at_ms = core.passed_ms();
         }
@@ -186,7 +188,7 @@ async fn acknowledge(
     core: &Core,
     mut context: Context,
     Write { key, quorum, new, reply, .. }: &Write,
-    Written { version, outcome, place, applied_before, claims }: Written,
+    Written { mut version, outcome, place, applied_before, claims }: Written,
     answer: Answer,
     permit: SemaphorePermit<'_>,
     on_quorum: impl FnOnce(),
@@ -200,6 +202,7 @@ async fn acknowledge(
         core.metrics.puts_possible_duplicate.inc();
     }
     core.unusual_keys.note_tallies(&key.bucket, &key.key, &version.receipt);
+    sums::withhold_unwitnessed(&context, &place, &mut version);
     let local =
         version.receipt.dot.map(|dot| LocalVersion::new(core, &version, dot, place, outcome));
     let reply = PendingReply {

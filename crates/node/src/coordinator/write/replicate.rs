@@ -450,6 +450,7 @@ impl<'a> Replication<'a> {
         let mut timer = pin!(tokio::time::sleep_until(late_at));
         while self.quorum.verdict() == Verdict::Waiting && !(is_done && is_late)
             || !is_late && (self.awaits_home() || self.awaits_other_host())
+            || !(is_done && is_late) && self.awaits_preferred(begun)
         {
             tokio::select! {
                 biased;
@@ -491,6 +492,23 @@ impl<'a> Replication<'a> {
             && awaited.filter(|it| may_answer_soon(it.node)).count() >= lacking
     }
 
+    /// Whether a majority of the [preferred](Context::preferred) replicas has yet to acknowledge,
+    /// and can do so without those that are silent or hang.
+    fn awaits_preferred(&self, begun: Instant) -> bool {
+        let Replication { context, quorum, .. } = self;
+        let preferred = context.preferred(self.need.replicas, context.demand.default_w);
+        if preferred.is_empty() || quorum.verdict() != Verdict::Met {
+            return false;
+        }
+        let has_answered = |home: &NodeId| quorum.answers().any(|it| it.node == *home);
+        let is_awaited = |home: &NodeId| {
+            quorum.outstanding().any(|it| it.node == *home) && !self.is_gone(*home, begun)
+        };
+        let answered = preferred.iter().filter(|it| has_answered(it)).count();
+        let possible = preferred.iter().filter(|it| has_answered(it) || is_awaited(it)).count();
+        (answered + 1..=possible).contains(&majority(preferred.len()))
+    }
+
     /// Whether a fallback has acknowledged on the host of another copy, while a node on a further
     /// host may still answer. That one is worth the usual wait: the first two may share a disk.
     fn awaits_other_host(&self) -> bool {
@@ -520,18 +538,25 @@ impl<'a> Replication<'a> {
     /// the next read could then miss the write.
     fn silent_or_hanging(&self, begun: Instant) -> Vec<NodeId> {
         let Replication { core, context, quorum, .. } = self;
-        let waited = begun.elapsed();
-        let travel = self.travel_time();
-        let transfer = LATE_PER_BYTE * self.version.stamped.state.len() as u32;
-        let is_last_chance = context.time_left() <= waited.min(FALLBACK_TIME + travel + transfer);
         let is_awaited = |home: &NodeId| {
             *home != core.cluster.me.id
                 && !quorum.is_filled(home)
                 && quorum.candidate_for(home) == Some(*home)
         };
         let awaited = context.members.homes.iter().copied().filter(is_awaited);
+        awaited.filter(|home| self.is_gone(*home, begun)).collect()
+    }
+
+    /// Whether a home replica that has not answered is silent or hangs.
+    fn is_gone(&self, home: NodeId, begun: Instant) -> bool {
+        let waited = begun.elapsed();
+        let transfer = LATE_PER_BYTE * self.version.stamped.state.len() as u32;
+        let reserve = waited.min(FALLBACK_TIME + self.travel_time() + transfer);
+        let is_last_chance = self.context.time_left() <= reserve;
         let hangs = waited >= HANGS_AFTER + slack();
-        awaited.filter(|home| is_last_chance || hangs || core.peers.is_silent(*home)).collect()
+        is_last_chance
+            || hangs
+            || home != self.core.cluster.me.id && self.core.peers.is_silent(home)
     }
 
     fn travel_time(&self) -> Duration {

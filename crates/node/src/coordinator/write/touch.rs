@@ -34,6 +34,8 @@ pub(crate) fn touch(
         it.r = get.r.unwrap_or(it.r);
         it.pr = get.pr.unwrap_or(it.pr.min(it.r));
     })?;
+    // Its reply is that of a get.
+    context.demand.is_before_write = false;
     let quorum = write_quorum(core, context, &key, (*w, None, None))?;
     let mut write = Write::new(context, key, quorum, Operation::Touch(until_ms), 0);
     write.new.facts.is_default = *lifetime == Lifetime::OfBucket;

@@ -22,6 +22,9 @@
 //! store it. A get counts `c` and a fallback, because `a` and `b` read slowly, and returns the
 //! deleted value.
 //!
+//! With regions, `r` witnesses need not meet a write. So a read also waits for half of its
+//! [preferred](Goal::preferred) replicas, unless they are down, silent or hang.
+//!
 //! # When a read may say "absent"
 //!
 //! A fallback seldom has the key, and a new disk lacks it until it has copied the partition. Their
@@ -32,12 +35,15 @@
 //! 2. An empty disk has answered: all home replicas must have answered, and one must be a witness.
 //! 3. There is a witness, and at most one home replica is none: that is enough, so one sick host
 //!    delays no answer.
-//! 4. Otherwise, each home replica must have answered or be down. If all are down, the key is
-//!    absent without a witness, unless the read [needs one](Facts::needs_witness).
+//! 4. Otherwise, there must be a witness, and each home replica must have answered or be down.
 //!
-//! The read [before a put](Purpose::BeforePut) stops waiting for slow replicas and for witnesses
-//! after half of its time, or when no further answer can come. A put that has missed a value only
-//! adds a sibling. Case 1 holds for that read, too.
+//! A map needs a witness, too, because a hint may have only some of its fields and additions. So
+//! does each read [before a delete](Purpose::BeforeDelete), which would leave the older values.
+//!
+//! The read [before a write](Purpose::BeforeWrite) needs no witness if all home replicas are down.
+//! Before a put, it also stops waiting for slow replicas and for witnesses after half of its time,
+//! or when no further answer can come. A put that has missed a value only adds a sibling. Case 1
+//! holds for that read, too.
 
 #[cfg(test)]
 mod specification;
@@ -71,6 +77,10 @@ pub(super) struct Goal<'a, Id> {
     pub(super) me: Id,
     /// The home replicas, in the order of the preference list.
     pub(super) homes: &'a [Id],
+    /// Home replicas of which most have each write that the read should see. Often there are none.
+    pub(super) preferred: Vec<Id>,
+    /// Further such groups, which matter only while no value is found.
+    pub(super) regions: Vec<Vec<Id>>,
     pub(super) purpose: Purpose,
     /// The number of promises that the read of a conditional write needs.
     pub(super) promises: Option<u8>,
@@ -87,8 +97,11 @@ pub(super) struct Goal<'a, Id> {
 pub(super) enum Purpose {
     /// It needs its quorum.
     Plain,
-    /// A put follows. After this time, it goes on with fallbacks, and without a proof of absence.
-    BeforePut { proof_until: Instant },
+    /// A write follows, which must stay possible. After `proof_until`, the read goes on with
+    /// fallbacks, and without a proof of absence.
+    BeforeWrite { proof_until: Option<Instant> },
+    /// A delete of all values follows.
+    BeforeDelete,
     /// It must see all writes of the bucket's quorum. Only home replicas count.
     AllWrites,
 }
@@ -112,13 +125,13 @@ pub(super) trait Facts<Id> {
     fn fallbacks(&self) -> VecDeque<Id>;
     /// Whether the partition waits for lost disks.
     fn waits_for_disks(&self) -> bool;
-    /// Whether even the death of all home replicas is no reason to take the key for absent.
-    fn needs_witness(&self) -> bool;
     /// Whether the home replicas that were read have every write of the bucket's quorum.
     fn sees_all_writes(&self, is_read: impl Fn(&Id) -> bool) -> bool;
     /// Whether the answers have a value, even an expired one.
     fn has_value(&self) -> bool;
     fn has_unexpired_value(&self) -> bool;
+    /// Whether the answers have a field of a map or a counter.
+    fn has_map(&self) -> bool;
     /// Whether `home` has promised the ballot of the conditional write.
     fn has_promised(&self, home: Id) -> bool;
     /// Whether a home replica has promised another ballot.
@@ -433,15 +446,17 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
 
     /// Whether a home replica that was asked is merely slow.
     fn awaits_slow_home(&self, facts: &impl Facts<Id>) -> bool {
+        let mut homes = self.quorum.outstanding().filter(|contact| contact.node == contact.slot);
+        homes.any(|contact| self.is_only_slow(facts, contact.node))
+    }
+
+    /// Whether `home`, which has yet to answer, is neither down nor silent, and does not hang.
+    fn is_only_slow(&self, facts: &impl Facts<Id>, home: Id) -> bool {
         let waited = facts.now() - self.goal.begun;
-        let is_slow = |home: &Id| {
-            let hangs = waited >= self.goal.hangs_after;
-            let is_gone = hangs || *home != self.goal.me && facts.is_silent(*home);
-            let may_be_replaced = is_gone && waited >= FALLBACK_DELAY;
-            !may_be_replaced && !self.is_down(facts, *home)
-        };
-        let homes = self.quorum.outstanding().filter(|contact| contact.node == contact.slot);
-        homes.map(|contact| &contact.node).any(is_slow)
+        let hangs = waited >= self.goal.hangs_after;
+        let is_gone = hangs || home != self.goal.me && facts.is_silent(home);
+        let may_be_replaced = is_gone && waited >= FALLBACK_DELAY;
+        !may_be_replaced && !self.is_down(facts, home)
     }
 
     /// Whether a node that was asked has answered no request at all for a while.
@@ -485,7 +500,8 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
 
     /// The quorum is met, but perhaps only with fallbacks or empty disks.
     fn outlook_beyond_quorum(&self, facts: &impl Facts<Id>) -> Outlook {
-        if let Some(outlook) = self.outlook_for_slow_homes(facts)
+        let of_slow_homes = self.outlook_for_slow_homes(facts);
+        if let Some(outlook) = of_slow_homes.or_else(|| self.outlook_for_groups(facts))
             && !self.gives_up_proof(facts)
         {
             return outlook;
@@ -499,8 +515,7 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
         }
         let has_asked_all = !self.has(Home::Unasked);
         let may_learn = has_asked_all && self.quorum.outstanding().next().is_some();
-        let is_before_put = matches!(self.goal.purpose, Purpose::BeforePut { .. });
-        let is_hopeless = is_before_put && has_asked_all && !may_learn;
+        let is_hopeless = self.proof_until().is_some() && has_asked_all && !may_learn;
         // A put goes on without the proof, unless its write could get lost with the new disks.
         if (self.gives_up_proof(facts) || is_hopeless) && !waits {
             Outlook::Enough
@@ -523,6 +538,22 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
         }
     }
 
+    /// A read asks and awaits the replicas of each group until half of them are witnesses. `None`
+    /// if nothing of that is left to do.
+    fn outlook_for_groups(&self, facts: &impl Facts<Id>) -> Option<Outlook> {
+        let regions = self.goal.regions.iter().filter(|_| !facts.has_unexpired_value());
+        let lacks_half = |group: &&Vec<Id>| {
+            2 * group.iter().filter(|home| self.is_witness(home)).count() < group.len()
+        };
+        let mut homes = regions.chain([&self.goal.preferred]).filter(lacks_half).flatten();
+        if homes.clone().any(|home| self.is(home, Home::Unasked) && !self.is_down(facts, *home)) {
+            return Some(Outlook::AskMore);
+        }
+        let is_awaited =
+            |home: &Id| self.is(home, Home::Awaited) && self.is_only_slow(facts, *home);
+        homes.any(is_awaited).then_some(Outlook::AwaitWitnesses)
+    }
+
     fn outlook_for_all_writes(&self, facts: &impl Facts<Id>) -> Outlook {
         let is_sealed = |home: &Id| self.quorum.uncounted().any(|it| it == *home);
         let counts = |home: &Id| self.is_witness(home) && !is_sealed(home);
@@ -536,13 +567,30 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
     }
 
     fn gives_up_proof(&self, facts: &impl Facts<Id>) -> bool {
-        matches!(self.goal.purpose, Purpose::BeforePut { proof_until } if facts.now() >= proof_until)
+        self.proof_until().is_some_and(|until| facts.now() >= until)
+    }
+
+    /// `None` unless the read may guess.
+    fn proof_until(&self) -> Option<Instant> {
+        match self.goal.purpose {
+            Purpose::BeforeWrite { proof_until } => proof_until,
+            _ => None,
+        }
+    }
+
+    fn is_before_write(&self) -> bool {
+        matches!(self.goal.purpose, Purpose::BeforeWrite { .. })
     }
 
     /// With fewer than `r` witnesses, an expired value does not count, because a replica that has
     /// not answered may have a touch.
     fn has_found_value(&self, facts: &impl Facts<Id>) -> bool {
-        if self.has_r_witnesses() { facts.has_value() } else { facts.has_unexpired_value() }
+        if self.has_r_witnesses() {
+            return facts.has_value();
+        }
+        let needs_witness = self.goal.purpose == Purpose::BeforeDelete
+            || facts.has_map() && !self.is_before_write();
+        facts.has_unexpired_value() && (self.witnesses() > 0 || !needs_witness)
     }
 
     /// The four cases at the top of this file. `waits`: whether the partition waits for lost disks.
@@ -560,15 +608,14 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
             return true;
         }
         let are_others_down = self.with(|it| !it.has_answered()).all(|it| self.is_down(facts, it));
-        are_others_down && (witnesses > 0 || !facts.needs_witness())
+        are_others_down && (witnesses > 0 || self.is_before_write())
     }
 
     fn is_down(&self, facts: &impl Facts<Id>, home: Id) -> bool {
         // Another node coordinates only if the single replica has not answered. The failure of one
         // node must not delay a put any further, and a put loses nothing by a wrong "absent".
-        let is_passed_over = self.goal.homes.len() == 1
-            && home != self.goal.me
-            && matches!(self.goal.purpose, Purpose::BeforePut { .. });
+        let is_passed_over =
+            self.goal.homes.len() == 1 && home != self.goal.me && self.proof_until().is_some();
         self.is(&home, Home::OutOfService) || is_passed_over || facts.is_down(home)
     }
 
@@ -597,10 +644,10 @@ impl<'a, Id: Copy + Ord> Decisions<'a, Id> {
     }
 
     /// The number of home replicas in the answer. A sealed one does not count for a quorum, but it
-    /// can confirm that a key is absent.
-    pub(super) fn homes_to_report(&self, facts: &impl Facts<Id>) -> u8 {
+    /// is a witness.
+    pub(super) fn homes_to_report(&self) -> u8 {
         match self.quorum.got().homes {
-            0 if !facts.has_unexpired_value() => self.witnesses() as u8,
+            0 => self.witnesses() as u8,
             counted => counted,
         }
     }

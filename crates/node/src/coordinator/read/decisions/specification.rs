@@ -1,5 +1,5 @@
 //! Drives [`Decisions`] through every order of answers, for every condition of the home replicas
-//! `a`, `b` and `c`. The fallbacks `d` and `e` have no hints. `a` or `d` coordinates.
+//! `a`, `b` and `c`. The fallbacks `d` and `e` seldom have hints. `a` or `d` coordinates.
 //!
 //! A key had the value 1, and its latest write has the value 2.
 
@@ -81,11 +81,17 @@ enum Kind {
     Get,
     /// A get of a partition that waits for lost disks.
     WithLostDisks,
-    /// A conditional write in an `lww` bucket: it needs two promises, and a witness.
+    /// A conditional write: it needs two promises.
     Conditional,
-    /// A get of a partition whose home replicas span fewer hosts than planned.
-    OnFewHosts,
+    /// A get of a map, of which the fallbacks have the former value.
+    Map,
+    /// A get with `r = 1` that prefers all three home replicas.
+    Preferring,
+    /// A read with `r = 1` before a delete, with one region. The fallbacks have the former value.
+    BeforeDelete,
     BeforePut,
+    /// The read of a write that needs no witness, but never guesses.
+    BeforeChange,
     AllWrites,
 }
 
@@ -103,9 +109,18 @@ impl Case {
     fn of(&self, node: char) -> Condition {
         match HOMES.iter().position(|home| *home == node) {
             Some(at) => self.homes[at],
-            None if self.are_fallbacks_up || node == self.me => Missed,
-            None => Down,
+            None if !self.are_fallbacks_up && node != self.me => Down,
+            None if self.needs_witness_for_values() => Behind,
+            None => Missed,
         }
+    }
+
+    fn needs_witness_for_values(&self) -> bool {
+        matches!(self.kind, Kind::Map | Kind::BeforeDelete)
+    }
+
+    fn is_before_write(&self) -> bool {
+        matches!(self.kind, Kind::Conditional | Kind::BeforePut | Kind::BeforeChange)
     }
 
     fn count(&self, conditions: &[Condition]) -> u8 {
@@ -162,9 +177,6 @@ impl Facts<char> for World {
     fn waits_for_disks(&self) -> bool {
         self.case.kind == Kind::WithLostDisks
     }
-    fn needs_witness(&self) -> bool {
-        matches!(self.case.kind, Kind::Conditional | Kind::OnFewHosts)
-    }
     fn sees_all_writes(&self, is_read: impl Fn(&char) -> bool) -> bool {
         HOMES.iter().filter(|home| is_read(home)).count() >= self.case.r.into()
     }
@@ -173,6 +185,9 @@ impl Facts<char> for World {
     }
     fn has_unexpired_value(&self) -> bool {
         self.value.is_some()
+    }
+    fn has_map(&self) -> bool {
+        self.case.kind == Kind::Map && self.value.is_some()
     }
     fn has_promised(&self, home: char) -> bool {
         !matches!(self.case.of(home), Empty | Sealed)
@@ -265,7 +280,17 @@ impl World {
             let is_enough = read.promisers(self).count() >= 2 || may_promise == 0;
             self.check(is_enough, "a leader does not wait for promises");
         }
+        if case.needs_witness_for_values() {
+            self.check(self.witnesses() > 0, "a map or a delete rests on hints alone");
+        }
+        let has_heard_half =
+            self.witnesses() >= 2 || self.unheard(|it| matches!(it, Current | Slow)) == 0;
+        if case.kind == Kind::Preferring {
+            self.check(has_heard_half, "a read passes over a preferred replica");
+        }
         if self.value.is_none() {
+            let may_miss = case.kind == Kind::BeforeDelete && !has_heard_half;
+            self.check(!may_miss, "a delete passes over a region");
             self.check_absent(read);
         }
     }
@@ -274,13 +299,13 @@ impl World {
     fn check_absent(&self, read: &Decisions<'_, char>) {
         let case = self.case;
         let witnesses = self.witnesses();
-        let is_shown = (read.homes_to_report(self) == 0) == (witnesses == 0);
+        let is_shown = (read.homes_to_report() == 0) == (witnesses == 0);
         self.check(is_shown, "the answer hides whether a home replica has confirmed it");
         if witnesses >= case.r || case.kind == Kind::BeforePut {
             return;
         }
         self.check(case.kind != Kind::WithLostDisks, "absent, although lost disks may have it");
-        self.check(witnesses > 0 || !self.needs_witness(), "absent without the needed witness");
+        self.check(witnesses > 0 || case.is_before_write(), "absent without a witness");
         if self.heard.len() > witnesses.into() {
             let is_proven = self.heard.len() == 3 && witnesses > 0;
             self.check(is_proven, "absent by the word of an empty disk");
@@ -294,8 +319,10 @@ impl World {
         let case = self.case;
         let is_done = step == Step::Done;
         if case.me == 'a' && case.count(&[Current]) == 3 {
-            let needed = if case.kind == Kind::Conditional { 3 } else { case.r.into() };
-            let is_cheap = self.asked.len() == needed && !self.has_asked_watch.get();
+            let asks_all = matches!(case.kind, Kind::Conditional | Kind::Preferring);
+            let needed = if asks_all { 3 } else { case.r.into() };
+            let may_watch = case.kind == Kind::Preferring;
+            let is_cheap = self.asked.len() == needed && (may_watch || !self.has_asked_watch.get());
             self.check(is_done && is_cheap, "a healthy read does more than it must");
         }
         if case.r == 3 {
@@ -312,7 +339,10 @@ impl World {
                 self.check(is_done, "a read waits for hanging replicas for ever");
             }
         }
-        if has_fallbacks && case.pr == 0 && case.homes.iter().all(|it| it.is_down()) {
+        if case.kind == Kind::BeforeChange
+            && case.are_fallbacks_up
+            && case.homes.iter().all(|it| it.is_down())
+        {
             self.check(is_done, "fallbacks do not answer for dead replicas");
         }
     }
@@ -356,13 +386,17 @@ fn explore(mut read: Decisions<'_, char>, mut world: World, steps: usize) -> usi
 /// Checks one case. Returns the number of its orders.
 fn check(case: Case, begun: Instant) -> usize {
     let purpose = match case.kind {
-        Kind::BeforePut => Purpose::BeforePut { proof_until: begun + DEADLINE / 2 },
+        Kind::BeforePut => Purpose::BeforeWrite { proof_until: Some(begun + DEADLINE / 2) },
+        Kind::BeforeChange | Kind::Conditional => Purpose::BeforeWrite { proof_until: None },
+        Kind::BeforeDelete => Purpose::BeforeDelete,
         Kind::AllWrites => Purpose::AllWrites,
         _ => Purpose::Plain,
     };
     let goal = Goal {
         me: case.me,
         homes: &HOMES,
+        preferred: if case.kind == Kind::Preferring { HOMES.into() } else { Vec::new() },
+        regions: if case.kind == Kind::BeforeDelete { vec![HOMES.into()] } else { Vec::new() },
         purpose,
         promises: (case.kind == Kind::Conditional).then_some(2),
         begun,
@@ -432,12 +466,22 @@ fn strict_gets() {
 #[test]
 fn gets_of_endangered_partitions() {
     check_all(Kind::WithLostDisks, 2, 0);
-    check_all(Kind::OnFewHosts, 2, 0);
+}
+
+#[test]
+fn gets_of_maps() {
+    check_all(Kind::Map, 2, 0);
+}
+
+#[test]
+fn reads_with_groups_of_replicas() {
+    check_all(Kind::Preferring, 1, 0);
+    check_all(Kind::BeforeDelete, 1, 0);
 }
 
 #[test]
 fn reads_for_writes_and_exports() {
-    for kind in [Kind::BeforePut, Kind::Conditional, Kind::AllWrites] {
+    for kind in [Kind::BeforePut, Kind::BeforeChange, Kind::Conditional, Kind::AllWrites] {
         check_all(kind, 2, 0);
     }
 }
