@@ -147,7 +147,7 @@ note "the results go to $results"
 for round in $(seq "$rounds"); do
     side=0
     for binary in "${binaries[@]}"; do
-        [ -n "${DURABLE:-}" ] || record "$binary, default" run_dynkv "$binary"
+        [ -n "${DURABLE:-}" ] || record "$binary, dw 1" run_dynkv "$binary" --dw 1
         record "$binary, dw 2" run_dynkv "$binary" --dw 2
         record "$binary, dw 2, Redis port" run_gateway "$binary" port
         record "$binary, dw 2, HTTP" run_gateway "$binary" http

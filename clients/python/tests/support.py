@@ -41,6 +41,17 @@ class Dev:
         if not ready:
             raise AssertionError("dyn dev has not become ready")
         self.url = f"http://{json.loads(ready)['http']}"
+        self._cluster_file = json.loads(ready)["cluster_file"]
+
+    def run(self, *words):
+        """Runs a subcommand of `dyn dev`, and returns its output."""
+        return subprocess.check_output([binary(), "dev", *words, "--dir", self._dir])
+
+    def homes(self, address):
+        """The home replicas of a key."""
+        command = [binary(), "ring", "locate", address, "--json", "--cluster", self._cluster_file]
+        place = json.loads(subprocess.check_output(command))
+        return {home["node"] for home in place["home_replicas"]}
 
     def act(self, **action):
         """Causes or ends a fault. The nodes notice it later."""
@@ -48,8 +59,7 @@ class Dev:
 
     def heal(self):
         """Ends all cuts, and waits until the replicas are equal."""
-        command = [binary(), "dev", "heal", "--dir", self._dir]
-        until(lambda: b"are up to date" in subprocess.check_output(command), "equal replicas")
+        until(lambda: b"are up to date" in self.run("heal"), "equal replicas")
 
     def send(self, method, path, body):
         """Returns the JSON of the answer, if it has a body."""

@@ -25,8 +25,10 @@ pub(crate) const PUT_ID: HeaderName = HeaderName::from_static("dynkv-put-id");
 /// Names the values of a key, for the parameter `if_tag` of a write.
 pub(crate) const TAG: HeaderName = HeaderName::from_static("dynkv-tag");
 
-/// The milliseconds until a value expires.
+/// The kind of write that a read prepares.
 pub(crate) const READ_BEFORE: HeaderName = HeaderName::from_static("read-before");
+
+/// The milliseconds until a value expires.
 pub(crate) const TTL_MS: HeaderName = HeaderName::from_static("dynkv-ttl-ms");
 
 /// When a value expires, in milliseconds since 1970.

@@ -41,7 +41,7 @@ pub struct BucketProperties {
     /// The number of nodes that must acknowledge a write, from 1 to `n`. Default: a majority.
     pub w: u8,
     /// The number of acknowledging nodes that must have the write on disk, from 0 to `w`. Default:
-    /// `w`.
+    /// the same as `w`.
     pub dw: u8,
     /// The number of home replicas that must answer a read, from 0 to `r`. Fallbacks, which stand
     /// in for home replicas that are down, do not count. Default: 0.

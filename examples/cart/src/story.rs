@@ -48,8 +48,11 @@ pub async fn tell(phone: &Client, laptop: &Client, out: &mut impl Write) -> Resu
     }
 
     writeln!(out, "1. Phone and laptop read the cart {BUCKET}/{KEY}.")?;
-    let (seen_by_phone, seen_by_laptop) =
-        tokio::try_join!(phone.get(BUCKET, KEY), laptop.get(BUCKET, KEY))?;
+    // With `before_put`, the cart stays writable even if all its home replicas are down.
+    let (seen_by_phone, seen_by_laptop) = tokio::try_join!(
+        phone.get(BUCKET, KEY).before_put(),
+        laptop.get(BUCKET, KEY).before_put()
+    )?;
     show(out, "phone sees", &seen_by_phone)?;
     show(out, "laptop sees", &seen_by_laptop)?;
 
@@ -72,7 +75,7 @@ pub async fn tell(phone: &Client, laptop: &Client, out: &mut impl Write) -> Resu
         out,
         "\n3. The next read returns both carts, because neither device had read the other's."
     )?;
-    let seen = phone.get(BUCKET, KEY).await?;
+    let seen = phone.get(BUCKET, KEY).before_put().await?;
     show(out, "phone sees", &seen)?;
     let cart = merged(&seen)?;
     writeln!(out, "   merged: {cart}")?;
@@ -87,7 +90,7 @@ pub async fn tell(phone: &Client, laptop: &Client, out: &mut impl Write) -> Resu
         .context(&seen.context)
         .content_type("application/json")
         .await?;
-    let seen = laptop.get(BUCKET, KEY).await?;
+    let seen = laptop.get(BUCKET, KEY).before_put().await?;
     show(out, "laptop sees", &seen)?;
 
     writeln!(out, "\n5. The phone removes the milk, while the laptop adds another one.")?;
@@ -100,7 +103,7 @@ pub async fn tell(phone: &Client, laptop: &Client, out: &mut impl Write) -> Resu
         .await?;
 
     writeln!(out, "\n6. After the merge, the old milk is gone, and the new one is there.")?;
-    let seen = laptop.get(BUCKET, KEY).await?;
+    let seen = laptop.get(BUCKET, KEY).before_put().await?;
     show(out, "laptop sees", &seen)?;
     let cart = merged(&seen)?;
     expect(&cart, "2 apples, 1 bread, 1 milk")?;

@@ -7,15 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from ._errors import RequestError
-from ._http import (
-    BEFORE_ADDITION,
-    REPEAT_AFTER_S,
-    REPEATED,
-    Request,
-    Transport,
-    problem,
-    problem_of,
-)
+from ._http import REPEAT_AFTER_S, REPEATED, Request, Transport, problem, problem_of
 from ._reader import Answer
 
 # The gateway stops reading a longer batch until its answers are read.
@@ -33,8 +25,8 @@ class Operation:
         self.members = {name: value for name, value in members.items() if value is not None}
         self.put_id: str | None = self.members.pop("put_id", None)
         self.is_repeated = is_repeated
-        #: A get whose put must stay possible without any home replica.
-        self.is_before_addition = False
+        #: For a get that is sent alone: the kind of write that it prepares.
+        self.read_before: str | None = None
         self.error: RequestError | None = None
         self.result: dict[str, Any] = {}
 
@@ -65,8 +57,8 @@ class _Batch(Request):
         is_touch = any("touch" in one.members for one in operations)
         super().__init__("POST", "/v1/batch", is_write=is_write, is_touch=is_touch)
         self.pending = operations
-        if all(one.is_before_addition for one in operations):
-            self.headers = dict(BEFORE_ADDITION)
+        if read_before := operations[0].read_before:
+            self.headers["Read-Before"] = read_before
         self.is_conditional = any("if_tag" in one.members for one in operations)
         self.repeat_after_s = REPEAT_AFTER_S + _OPERATION_S * len(operations)
 

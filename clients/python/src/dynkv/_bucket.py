@@ -239,7 +239,7 @@ class Bucket(Generic[T]):
         if self._delete_wins and context is None:
             # With a context the delete is stored even if a cut hides the value, and wins later.
             # The values are not decoded: they may be a map, or no longer fit the codec.
-            read = await self._run(self._operation("get", key, {}))
+            read = await self._describe(key, "removal")
             context = read["context"]
             existed = bool(read["siblings"]) and not read.get("concurrent_delete")
         try:
@@ -275,7 +275,8 @@ class Bucket(Generic[T]):
     async def _begin_edit(self, key: str | bytes, default: T | None) -> tuple[Original, T]:
         # The merge function joins a value that the read has missed with the one of this edit.
         may_miss = default is not None and self._merge is not None
-        original, value = await self._read_for_change(key, default, may_miss)
+        read_before = "addition" if may_miss else None
+        original, value = await self._read_for_change(key, default, read_before)
         if isinstance(value, str | bytes | int | float | None):
             # An assignment in the block would be lost, and the old value written back.
             raise TypeError(
@@ -535,14 +536,18 @@ class Bucket(Generic[T]):
             raise one.error
         return one.result
 
+    async def _describe(self, key: str | bytes, read_before: str | None) -> dict[str, Any]:
+        """Reads a key as JSON, before a write of this kind."""
+        get = self._operation("get", key, {})
+        get.read_before = read_before
+        return await self._run(get)
+
     async def _read_for_change(
-        self, key: str | bytes, default: T | None, may_miss: bool = False
+        self, key: str | bytes, default: T | None, read_before: str | None = None
     ) -> tuple[Original, T]:
         """Returns what `_replace` needs, and the merged value or a copy of the default."""
         _check(key)
-        get = self._operation("get", key, {})
-        get.is_before_addition = may_miss
-        described = await self._run(get)
+        described = await self._describe(key, read_before)
         codec = self._edit_codec
         versions = self._of_json(described, "", codec)
         if self._exists(versions):

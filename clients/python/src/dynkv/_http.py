@@ -51,9 +51,6 @@ _PAUSE_MAX_S = 1.0
 # Gateways refuse a longer time limit.
 _TIMEOUT_MAX_MS = 60_000
 
-#: The header of a read that need not prove the absence of its key.
-BEFORE_ADDITION = {"Read-Before": "addition"}
-
 
 class Request:
     """A request, and the state that its attempts share."""

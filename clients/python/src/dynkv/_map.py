@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar
 from ._blocking import operation
 from ._codecs import Codec
 from ._errors import RequestError
-from ._http import BEFORE_ADDITION, DO_NOT_REPEAT, NO_ID, Request, Transport
+from ._http import DO_NOT_REPEAT, NO_ID, Request, Transport
 from ._wire import seconds_left, ttl_text, value_member
 
 T = TypeVar("T")
@@ -205,7 +205,7 @@ class Map(Generic[T]):
             read = {}
             if lacks_context or not is_busy:
                 # An id begins with its time, and the clock of this host may be wrong.
-                headers = {} if removes and lacks_context else dict(BEFORE_ADDITION)
+                headers = {"Read-Before": "removal" if removes and lacks_context else "addition"}
                 read = await self._transport.json(Request("GET", self._path, headers=headers))
             if lacks_context:
                 change["context"] = read["context"]

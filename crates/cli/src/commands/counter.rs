@@ -35,7 +35,8 @@ enum CounterCommand {
 /// Add to a counter, and print its new value
 ///
 /// The addition is sent once. If its node fails meanwhile, the exit code is 5: it may have counted,
-/// and a repetition could count twice.
+/// and a repetition could count twice. While all home replicas of the counter are down, the
+/// addition is stored, but no value is printed.
 #[derive(Debug, Args)]
 struct Add {
     #[command(flatten)]
@@ -51,8 +52,8 @@ struct Add {
 
 /// Print the value of a counter
 ///
-/// A counter that does not exist has the value 0. If none is found while all its home replicas are
-/// down, no value is printed, and the exit code is 5. Stderr tells when the counter expires.
+/// A counter that does not exist has the value 0. While all its home replicas are down, the read
+/// fails with exit code 3. Stderr tells when the counter expires.
 #[derive(Debug, Args)]
 struct Get {
     #[command(flatten)]

@@ -25,16 +25,15 @@ use crate::{json, output, text};
 ///
 /// Prints the bytes of the value and nothing else. A key with siblings (values written at the same
 /// time) prints no value: stderr lists them, and the exit code is 4. If the key does not exist, the
-/// exit code is 1. If nothing is found while all home replicas of the key are down, the key may
-/// exist, and the exit code is 5. Stderr tells when a value expires, and if it was deleted at the
-/// same time as it was written. A map or a set is printed as by `dyn map get`.
+/// exit code is 1. If nothing is found while all home replicas of the key are down, the read fails
+/// with exit code 3. Stderr tells when a value expires, and if it was deleted at the same time as it
+/// was written. A map or a set is printed as by `dyn map get`.
 ///
 /// With several keys or --stdin, each line begins with BUCKET/KEY and a tab. The value follows,
 /// with the escapes of `printf %b` for control characters. A map, a set or a counter has a line for
 /// each field instead, which continues as in `dyn map get`: with the field's name and, unless its
 /// value is empty, a third column. Stderr names the keys that are absent, have siblings or have
-/// failed, but tells no expiries. The exit code is 5 if only some keys have failed, or if a key
-/// that was not found may exist.
+/// failed, but tells no expiries. The exit code is 5 if only some keys have failed.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
     #[command(flatten)]

@@ -78,8 +78,8 @@ enum MapCommand {
 /// Print a line for each field: its name, a tab, and its value or quantity
 ///
 /// Members of a set have only a name. If a field has concurrent values, the latest one is printed;
-/// --json prints all of them. If there are no fields, the exit code is 1, or 5 while all home
-/// replicas of the key are down. Stderr tells when the map expires.
+/// --json prints all of them. If there are no fields, the exit code is 1. While all home replicas
+/// of the key are down, it is 3. Stderr tells when the map expires.
 #[derive(Debug, Args)]
 struct Get {
     #[command(flatten)]

@@ -32,7 +32,8 @@ pub(super) struct Removable {
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<NodeId>,
     /// Ask only about a restart. Unless the node keeps its data in memory, other members may then
-    /// be down, if each partition keeps a home replica and each bucket its quorums
+    /// be down, if each partition keeps a home replica and each bucket its quorums. A warning says
+    /// if conditional writes may be refused meanwhile
     #[arg(long)]
     for_restart: bool,
     /// Wait until the answer is yes

@@ -289,7 +289,7 @@ impl ChangeMap {
         self
     }
 
-    /// The number of nodes that must have the change on disk. Default: the bucket's `dw`.
+    /// The number of nodes that must have the change on disk. Default: the bucket's, or else `w`.
     pub fn dw(mut self, dw: u8) -> ChangeMap {
         self.dw = Some(dw);
         self

@@ -59,8 +59,11 @@ pub(crate) enum Purpose {
 impl Purpose {
     /// The purpose that the caller of a read has named.
     pub(crate) fn of(headers: &HeaderMap) -> Purpose {
-        let adds = headers.get(READ_BEFORE).is_some_and(|value| value == "addition");
-        if adds { Purpose::Put } else { Purpose::Get }
+        match headers.get(READ_BEFORE).map(HeaderValue::as_bytes) {
+            Some(b"addition") => Purpose::Put,
+            Some(b"removal") => Purpose::Change,
+            _ => Purpose::Get,
+        }
     }
 }
 

@@ -58,7 +58,7 @@ impl Demand {
         let of_bucket = view.buckets.quorum(envelope.bucket);
         let asked = scope.as_ref().and_then(|scope| scope.quorum);
         let majority = asked.unwrap_or(of_bucket) == Named::Majority;
-        // A strict condition needs `majority`, but its readers use the quorum of the bucket.
+        // The readers of a conditional write with `majority` use the quorum of the bucket.
         let needs_both = majority && envelope.conditional.is_some();
         let named = if needs_both { of_bucket } else { asked.unwrap_or(of_bucket) };
         let (local, remote) = (named.is_regional(), named == Named::Remote);
@@ -175,7 +175,7 @@ impl Context {
     }
 
     /// The home replicas in the client's region, or all of them if there are none.
-    fn near(&self) -> Cow<'_, [NodeId]> {
+    pub(super) fn near(&self) -> Cow<'_, [NodeId]> {
         let homes = &*self.members.homes;
         let near: Vec<NodeId> = homes.iter().copied().filter(|it| !self.is_far(it)).collect();
         if near.is_empty() { homes.into() } else { near.into() }

@@ -195,8 +195,7 @@ impl Peers {
         let ended = Instant::now();
         match &answer {
             Ok(_) => self.answered(&peer, ended),
-            // A short silence must not make the peer count as down: a conditional write with sloppy
-            // quorums would go on without its promise.
+            // A short silence must not make the peer count as down: reads would stop waiting for it.
             Err(error) if matches!(patience, Patience::WhileHeard | Patience::Suspicious) => {
                 self.unanswered(&peer, error, Duration::ZERO);
             }

@@ -38,8 +38,8 @@ fn dev_runs_two_regions() {
     assert_eq!(home.json(&["ring", "show"])["members"][5]["region"], "us");
     assert!(home.run(&["cluster", "plan", "--region", "ap=typo"]).ok().contains("no member: ap"));
     let problems = || home.json(&["diag"])["problems"].as_array().unwrap().clone();
-    home.run(&["bucket", "set", "loose", "quorum=none"]).ok();
-    assert!(problems().iter().any(|it| it.to_string().contains("dyn bucket set loose quorum=")));
+    home.run(&["bucket", "set", "loose", "quorum=none", "r=1"]).ok();
+    assert!(problems().iter().any(|it| it.to_string().contains("dyn bucket set loose r=")));
     home.run(&["dev", "cut", "eu", "us"]).ok();
     let cut = "regions eu and us are cut off from each other: in eu and us, only the quorums none and local work for writes";
     until("the cut is the only warning", || {

@@ -150,6 +150,16 @@ fn redirected_credentials_are_private() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn redirected_export_is_private() {
+    let fleet = Fleet::start();
+    let script = r#"umask 022; "$0" export --cluster admin.toml > export; stat -c %a export"#;
+    let mut shell = command("sh", &fleet.path("home"));
+    let mode = process::run(shell.current_dir(fleet.path("")).args(["-ec", script, DYN])).ok();
+    assert_eq!(mode, "600\n");
+}
+
+#[test]
 fn many_keys_stay_in_their_bucket() {
     let fleet = Fleet::start();
     sh(&fleet, "dyn put cache/users/1 a; dyn put cache/bare b; dyn put users/1 c");

@@ -52,7 +52,8 @@ bugs! {
 
     /// A leader needs no promise but its own.
     PromiseOfLeaderAlone {
-        "node/coordinator/write/lead.rs": "needed as u8" => "if $on { 1 } else { $old }",
+        "node/coordinator/write/lead.rs":
+            "majority(homes.len()) as u8" => "if $on { 1 } else { $old }",
     }
 
     /// A retry succeeds because its version exists, although another write has won against it.

@@ -335,7 +335,7 @@ pub fn bytes_of_former_buckets(seed: u64) -> usize {
 }
 
 /// The times of a diagnosis by a client that is far from three of six nodes: with one live key,
-/// and with tombstones beside it. Checks that the diagnosis names the bucket of that key.
+/// and with tombstones beside it.
 pub fn diagnoses_across_regions(seed: u64) -> [Duration; 2] {
     simulate(async {
         let mut world = World::new(seed, 6);
@@ -349,8 +349,8 @@ pub fn diagnoses_across_regions(seed: u64) -> [Duration; 2] {
         let diagnose = async || {
             sleep(10 * SECOND).await;
             let begun = Instant::now();
-            let problems = format!("{:?}", dynkv_admin::problems::report(&client).await);
-            assert!(problems.contains("in 1 bucket: live"), "{problems}");
+            let problems = dynkv_admin::problems::report(&client).await.problems;
+            assert!(problems.is_empty(), "{problems:?}");
             begun.elapsed()
         };
         let before = diagnose().await;

@@ -156,7 +156,8 @@ pub fn writes_follow_missed_touches(seed: u64) -> Result<(), Violation> {
             let counted = count.await.expect("w is 1").quantities;
             expect("expired elements do not count", format!("{:?}", counted["milk"]), "Some(2)")?;
             near.put(bucket, "blind", "new").await.expect("w is 1");
-            near.put(bucket, "if absent", "new").if_absent().await.expect("w is 1");
+            let claim = near.put(bucket, "if absent", "new").if_absent().await;
+            expect("a condition needs a majority", format!("{}", claim.is_ok()), "false")?;
         }
         stage.world.hosts[sick].disk.set_sickness(None);
         stage.heal().await;

@@ -56,8 +56,12 @@ pub enum Layout {
     Refilling,
     /// A second region joins, and n rises from 3 to 6.
     AddingRegion,
-    /// Three hosts with two nodes each have n = 5. Two hosts join after the nodes have stopped.
+    /// Three hosts with two nodes each have n = 5 and w = 2. Two hosts join after the nodes have
+    /// stopped.
     Spreading,
+    /// Five hosts have n = 5 and w = 2. The level that raises w is enabled after the nodes have
+    /// stopped.
+    Enabling,
     /// A third node joins, and n rises from 1 to 2. It is cut off when it has its partitions, and
     /// the move ends without it.
     Doubling,
@@ -70,7 +74,7 @@ pub enum Layout {
 
 impl Layout {
     /// All layouts.
-    pub const ALL: [Layout; 17] = {
+    pub const ALL: [Layout; 18] = {
         use Layout::*;
         [
             Six,
@@ -87,6 +91,7 @@ impl Layout {
             Refilling,
             AddingRegion,
             Spreading,
+            Enabling,
             Doubling,
             Grown,
             Split,
@@ -99,7 +104,7 @@ impl Layout {
             Layout::Six | Layout::Shared => (6, 6, 3),
             Layout::Memory | Layout::Leaving => (5, 5, 3),
             Layout::Regions | Layout::Split => (6, 6, 6),
-            Layout::SmallRegion | Layout::Falling => (5, 5, 5),
+            Layout::SmallRegion | Layout::Falling | Layout::Enabling => (5, 5, 5),
             Layout::Growing => (5, 3, 3),
             Layout::Rising => (3, 1, 1),
             Layout::Joining | Layout::Replacing => (5, 4, 3),
@@ -198,7 +203,7 @@ impl Case {
         let mut up = Vec::from_iter((0..layout.sizes().0).filter(|it| layout.dead() != Some(*it)));
         let stopped = match (layout, random.random_range(0..4)) {
             (Layout::Growing, 0 | 1) => vec![0, 1, 2],
-            (Layout::Shared, 0 | 1) | (Layout::Spreading, _) => vec![0, 3],
+            (Layout::Shared, 0 | 1) | (Layout::Spreading | Layout::Enabling, _) => vec![0, 3],
             (Layout::Doubling, _) => vec![2],
             (Layout::Split, _) => vec![random.random_range(0..3)],
             (_, 0) if layout.has_regions() => {
@@ -212,7 +217,7 @@ impl Case {
         returns.extend(layout.is_settled().then_some(Some(Return::Old)));
         let mut differences = vec![None];
         // A later plan would be refused, because it names a history that no running node has.
-        if !matches!(layout, Layout::Split | Layout::Spreading) {
+        if !matches!(layout, Layout::Split | Layout::Spreading | Layout::Enabling) {
             differences.push(Some(Difference::Tenants));
         }
         if layout == Layout::Six {

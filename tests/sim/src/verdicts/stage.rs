@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use dynkv_client::Client;
 use dynkv_node::storage::Space;
-use dynkv_proto::{BucketQuorum, Quorum};
+use dynkv_proto::{BucketQuorum, Feature, Level, Quorum};
 use dynkv_ring::{Change, NodeId, PartitionId, Position};
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -83,6 +83,16 @@ pub(super) fn key_in(
         .expect("each partition has keys")
 }
 
+/// Restarts all nodes with the latest level.
+async fn upgrade(world: &mut World) {
+    for node in 0..world.hosts.len() {
+        world.stop(node).await;
+        world.hosts[node].level = Level::LATEST;
+        world.start(node);
+    }
+    sleep(SETTLE).await;
+}
+
 impl Case {
     pub(super) fn region_of(&self, node: usize) -> Option<&'static str> {
         self.layout.has_regions().then_some(if node < 3 { "east" } else { "west" })
@@ -106,7 +116,13 @@ impl Stage<'_> {
             Layout::Memory => world.hosts.iter().for_each(|host| host.disk.set_in_memory()),
             _ => world.zones = nodes,
         }
+        if matches!(case.layout, Layout::Spreading | Layout::Enabling) {
+            world.hosts.iter_mut().for_each(|host| host.level = Level::FLOOR);
+        }
         world.create_cluster(PARTITIONS, n, nodes - founders).await;
+        if case.layout == Layout::Enabling {
+            upgrade(&mut world).await;
+        }
         let operator = world.client(TIMEOUT).await;
         if case.layout.has_regions() {
             let zones =
@@ -233,7 +249,7 @@ impl Stage<'_> {
     pub(super) async fn begin_move(&mut self) {
         match self.case.layout {
             Layout::Doubling => return self.double_without_the_new_node().await,
-            Layout::Spreading | Layout::Grown | Layout::Split => return,
+            Layout::Spreading | Layout::Enabling | Layout::Grown | Layout::Split => return,
             _ => {}
         }
         let joins = Vec::from_iter(self.joins()).into_iter();
@@ -318,6 +334,11 @@ impl Stage<'_> {
         self.world.network.clear();
         if case.layout == Layout::Spreading {
             self.move_to_the_end(None).await;
+        }
+        if case.layout == Layout::Enabling {
+            let safety = Feature::from_number(Level::SAFETY.0).expect("a known level");
+            self.operator.propose(safety.to_change(), Vec::new()).await.expect("all know it");
+            sleep(SETTLE).await;
         }
         if case.layout == Layout::Grown {
             self.restart_all().await;

@@ -5,7 +5,7 @@ use std::{net::IpAddr, time::Duration};
 use dynkv_client::{Client, Error, ReplaceError};
 use dynkv_proto::{Feature, Level};
 use dynkv_sim::{
-    disk::Speed,
+    disk::{Sickness, Speed},
     regions::{self, EAST, ROUND_TRIP, WEST},
     world::{World, simulate},
 };
@@ -23,12 +23,12 @@ struct Sides {
     addresses: [Vec<IpAddr>; 2],
 }
 
-/// With six replicas, the sides are regions.
+/// With four or six replicas, the sides are regions.
 async fn start(seed: u64, nodes: u8, replicas: u8) -> Sides {
     let mut world = World::new(seed, nodes);
-    let has_regions = replicas == 6;
+    let has_regions = replicas.is_multiple_of(2);
     if has_regions {
-        world.zones = 6;
+        world.zones = nodes.into();
     }
     world.create_cluster(16, replicas, 0).await;
     let mut clients = Vec::new();
@@ -145,9 +145,14 @@ fn dw_follows_the_w_of_a_request() {
     });
 }
 
-/// Puts, reads and deletes keys. The disks of the `slow` nodes store later than a far replica.
+/// Puts, reads and deletes keys. The disks of the `slow` nodes store later than a far replica, but
+/// not so late that the client repeats its write.
 async fn check_fresh(world: &World, client: &Client, slow: &[usize]) {
-    let speed = Speed { commit: 3 * ROUND_TRIP, ..Speed::USUAL };
+    let round_trip = ROUND_TRIP / 16;
+    WEST.iter()
+        .filter_map(|node| world.hosts.get(*node))
+        .for_each(|host| world.network.move_far(host.address.ip(), round_trip));
+    let speed = Speed { commit: 3 * round_trip, ..Speed::USUAL };
     slow.iter().for_each(|node| world.hosts[*node].disk.set_speed(speed));
     for key in keys(40) {
         client.put("b", key.clone(), "v").await.unwrap();
@@ -185,6 +190,19 @@ fn plain_requests_stay_in_their_region() {
             clients[0].put("b", key.clone(), "v").replacing().await.unwrap();
             clients[0].get("b", key).await.unwrap();
             assert!(begun.elapsed() < ROUND_TRIP, "{:?}", begun.elapsed());
+        }
+    });
+}
+
+#[test]
+fn hanging_disk_stalls_no_small_region() {
+    simulate(async {
+        let Sides { world, clients, .. } = start(1, 4, 4).await;
+        world.hosts[EAST[1]].disk.set_sickness(Some(Sickness::Hanging));
+        for key in keys(30) {
+            let begun = Instant::now();
+            clients[0].put("b", key, "v").await.unwrap();
+            assert!(begun.elapsed() <= 3 * SECOND / 10, "{:?}", begun.elapsed());
         }
     });
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynkv_client::Client;
 use dynkv_node::storage::Space;
+use dynkv_proto::BucketChange;
 use dynkv_sim::world::{World, simulate};
 use tokio::{
     task::JoinSet,
@@ -35,6 +36,13 @@ fn check_apart(near: u8, far: u8, test: impl AsyncFn(&mut World, Client)) {
     }
 }
 
+/// Without regions, only such quorums let the near half of the replicas answer alone.
+async fn choose_two_replicas(client: &Client) {
+    let change = BucketChange { r: Some(2), w: Some(2), ..BucketChange::new("b") };
+    client.propose(change.to_change(), Vec::new()).await.unwrap();
+    sleep(3 * SECOND).await;
+}
+
 fn value(bytes: usize) -> Bytes {
     vec![7; bytes].into()
 }
@@ -42,6 +50,7 @@ fn value(bytes: usize) -> Bytes {
 #[test]
 fn quiet_client_stays_near_and_reads_its_writes() {
     check_apart(3, 3, async |_, client| {
+        choose_two_replicas(&client).await;
         for key in (0..25).map(|key| format!("k{key}")) {
             client.put("b", key.clone(), value(40_000)).await.unwrap();
             let begun = Instant::now();
@@ -55,6 +64,7 @@ fn quiet_client_stays_near_and_reads_its_writes() {
 #[test]
 fn context_from_a_far_node_does_not_lead_there() {
     check_apart(2, 2, async |world, client| {
+        choose_two_replicas(&client).await;
         world.network.move_far([10, 0, 1, 2].into(), ROUND_TRIP);
         let far_client = world.client(5 * SECOND).await;
         let context = far_client.get("b", "k").await.unwrap().context;
@@ -69,7 +79,7 @@ fn short_timeout_suffices_for_far_replicas() {
     check_apart(3, 3, async |_, client| {
         for round_trips in 2..10 {
             let (timeout, begun) = (round_trips * ROUND_TRIP, Instant::now());
-            client.put("b", "k", "v").w(6).timeout(timeout).await.unwrap();
+            client.put("b", "k", "v").w(6).dw(1).timeout(timeout).await.unwrap();
             client.get("b", "k").r(6).timeout(timeout).await.unwrap();
             assert!(begun.elapsed() < ROUND_TRIP * 5 / 2, "repeated: {:?}", begun.elapsed());
         }

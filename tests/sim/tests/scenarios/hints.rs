@@ -74,7 +74,7 @@ fn hints_reach_a_flapping_home() {
         (0..8).fold(plan, |plan, turn| {
             plan.fault(
                 1_000 + 3_000 * turn,
-                700 + 100 * turn,
+                1_400 + 200 * turn,
                 Fault::Split(vec![seed as usize % 4]),
             )
         })

@@ -8,6 +8,7 @@ use dynkv_admin::{
     problems,
 };
 use dynkv_client::Client;
+use dynkv_proto::Level;
 use dynkv_ring::Change;
 use dynkv_sim::{
     disk::Snapshot,
@@ -33,6 +34,8 @@ const KEYS: usize = 20;
 async fn cluster(seed: u64) -> (World, Client) {
     let mut world = World::new(seed, 9);
     world.machines = 3;
+    // With the default w of that level, the two nodes of a host can acknowledge a write.
+    world.hosts.iter_mut().for_each(|host| host.level = Level::FLOOR);
     world.create_cluster(16, 5, 3).await;
     let operator = world.client(TIMEOUT).await;
     sleep(SETTLE).await;

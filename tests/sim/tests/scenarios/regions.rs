@@ -146,8 +146,9 @@ fn cut_region_serves_after_losing_its_homes() {
                 assert!(!client.get("b", key.clone()).await.unwrap().is_absent());
                 client.change("maps", key.clone()).increment("a", 1).without_id().await.unwrap();
                 assert!(begun.elapsed() < ROUND_TRIP, "{key}: {:?}", begun.elapsed());
-                client.put("claims", key, "v").if_absent().await.unwrap();
             }
+            let claim = client.put("claims", "k", "v").if_absent().await.unwrap_err();
+            assert!(claim.to_string().contains("3 of the 4 home replicas"), "{claim}");
         });
     }
 }

@@ -168,6 +168,12 @@ fn host_that_has_written_alone_is_missed_after_the_move() {
 }
 
 #[test]
+fn hosts_that_have_missed_the_level_are_missed() {
+    let expected = ["backup no", "export no", "bucket list no"];
+    check(|seed| Case::new(seed, Layout::Enabling, Quorum::None, &[0, 3]), &expected);
+}
+
+#[test]
 fn node_that_has_missed_the_end_of_a_rise_is_missed() {
     check(|seed| Case::new(seed, Layout::Doubling, Quorum::None, &[2]), &["backup no"]);
 }

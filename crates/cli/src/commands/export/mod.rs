@@ -21,6 +21,7 @@ use crate::address::{Address, check_bare};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
+use crate::files::{self, Access};
 use crate::import::format;
 use crate::import::origin::origin;
 use crate::import::properties::unchosen_names;
@@ -89,6 +90,8 @@ impl Export {
                 check_bare(bucket, key.as_bytes(), advice)?;
             }
         }
+        // Nothing is printed yet, but a file into which the shell redirects becomes private.
+        files::print(&[], Access::Private)?;
         if let Some(path) = &self.from {
             let selection =
                 offline::Selection { buckets: self.buckets, key: self.key, prefix: self.prefix };

@@ -143,7 +143,7 @@ pub struct PutRequest {
     /// How many nodes must acknowledge the write. Default: the bucket's `w`.
     #[prost(uint32, optional, tag = "10")]
     pub w: ::core::option::Option<u32>,
-    /// How many nodes must have the write on disk. Default: the bucket's `dw`.
+    /// How many nodes must have the write on disk. Default: the bucket's, or else `w`.
     #[prost(uint32, optional, tag = "11")]
     pub dw: ::core::option::Option<u32>,
     /// How many home replicas must acknowledge the write. Default: the bucket's `pw`.
@@ -251,7 +251,7 @@ pub struct MapReply {
     /// When that is, in milliseconds since 1970.
     #[prost(uint64, optional, tag = "8")]
     pub expires_ms: ::core::option::Option<u64>,
-    /// The home replicas that have answered. With 0, the key may only seem empty.
+    /// The home replicas that have answered.
     #[prost(uint32, optional, tag = "9")]
     pub home_replicas: ::core::option::Option<u32>,
 }
@@ -394,7 +394,7 @@ pub struct CounterReply {
     /// When that is, in milliseconds since 1970.
     #[prost(uint64, optional, tag = "8")]
     pub expires_ms: ::core::option::Option<u64>,
-    /// The home replicas that have answered. With 0, the key may only seem empty.
+    /// The home replicas that have answered.
     #[prost(uint32, optional, tag = "9")]
     pub home_replicas: ::core::option::Option<u32>,
 }
@@ -429,7 +429,7 @@ pub struct ChangeCounterRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeCounterReply {
-    /// The value after an addition, as the coordinator sees it. Missing if there is no quantity.
+    /// The value after an addition, as the coordinator sees it. Missing if it knows no quantity.
     #[prost(int64, optional, tag = "1")]
     pub value: ::core::option::Option<i64>,
     /// As for a put.

@@ -59,7 +59,14 @@ impl Read<'_> {
         let unable = self.round.map(|round| round.replies.lock().unable.clone());
         let unable =
             unable.iter().flatten().map(|home| format!("{home}: it cannot store the write"));
-        let why: Vec<String> = self.errors.iter().cloned().chain(unable).collect();
+        let unreachable =
+            self.decisions.unasked().map(|home| format!("{home}: it cannot be reached"));
+        let sealed = self
+            .sealed()
+            .into_iter()
+            .map(|home| format!("{home}: it does not serve the partition now"));
+        let errors = self.errors.iter().cloned();
+        let why = Vec::from_iter(errors.chain(unable).chain(unreachable).chain(sealed));
         let message = format!(
             "only {} of the {needed} home replicas that must agree to a conditional write did ({}): nothing was written; see `dyn status`",
             self.promisers().len(),

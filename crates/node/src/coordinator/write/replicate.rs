@@ -450,7 +450,7 @@ impl<'a> Replication<'a> {
         let mut timer = pin!(tokio::time::sleep_until(late_at));
         while self.quorum.verdict() == Verdict::Waiting && !(is_done && is_late)
             || !is_late && (self.awaits_home() || self.awaits_other_host())
-            || !(is_done && is_late) && self.awaits_preferred(begun)
+            || !(is_done && is_late) && self.awaits_preferred(begun, is_late)
         {
             tokio::select! {
                 biased;
@@ -493,11 +493,13 @@ impl<'a> Replication<'a> {
     }
 
     /// Whether a majority of the [preferred](Context::preferred) replicas has yet to acknowledge,
-    /// and can do so without those that are silent or hang.
-    fn awaits_preferred(&self, begun: Instant) -> bool {
+    /// and can do so without those that are silent or hang. If that majority is all of them, one
+    /// sick disk would stall the region, so they are awaited only until they are late.
+    fn awaits_preferred(&self, begun: Instant, is_late: bool) -> bool {
         let Replication { context, quorum, .. } = self;
         let preferred = context.preferred(self.need.replicas, context.demand.default_w);
-        if preferred.is_empty() || quorum.verdict() != Verdict::Met {
+        let needs_all = majority(preferred.len()) == preferred.len();
+        if preferred.is_empty() || needs_all && is_late || quorum.verdict() != Verdict::Met {
             return false;
         }
         let has_answered = |home: &NodeId| quorum.answers().any(|it| it.node == *home);
@@ -642,8 +644,13 @@ impl<'a> Replication<'a> {
 
 /// The time after which a home replica is late with a write of `bytes`.
 pub(super) fn late_after(core: &Core, context: &Context, bytes: usize) -> Duration {
-    let homes =
-        if context.demand.remote { (*context.members.homes).into() } else { context.read_homes() };
+    let homes = if context.demand.remote {
+        (*context.members.homes).into()
+    } else if context.demand.default_w.is_some() {
+        context.near()
+    } else {
+        context.read_homes()
+    };
     let usual = homes.iter().map(|home| core.peers.write_latency(*home)).max();
     let usual = (usual.unwrap_or_default() * LATE_FACTOR).clamp(LATE_MIN, LATE_MAX);
     // Leave the fallbacks enough time to answer before the deadline.

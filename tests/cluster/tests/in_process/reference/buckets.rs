@@ -24,8 +24,9 @@ Properties that the command does not name stay as they are. Sizes and times may 
 takes the properties as a JSON object.
 
 In the table, `n` is the number of nodes that store each key: 3, unless the cluster was given
-another `--replicas`. If `n` is 1, so are the defaults of `r` and `w`. A single request can override
-`r`, `w`, `dw`, `pr`, `pw` and `quorum`.
+another `--replicas`. The numbers are those for 3. With [regions](../regions.md), the defaults of
+`r` and `w` are a majority of the replicas in the client's region, and at least 2. A single request
+can override `r`, `w`, `dw`, `pr`, `pw` and `quorum`.
 ";
 
 pub(super) fn page() -> Page {

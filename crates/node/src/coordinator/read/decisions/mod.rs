@@ -514,7 +514,8 @@ impl<Id: Copy + Ord> Decisions<'_, Id> {
             return Outlook::Enough;
         }
         let has_asked_all = !self.has(Home::Unasked);
-        let may_learn = has_asked_all && self.quorum.outstanding().next().is_some();
+        let may_answer = |it: &Contact<Id>| it.node != it.slot || !self.is_down(facts, it.node);
+        let may_learn = has_asked_all && self.quorum.outstanding().any(may_answer);
         let is_hopeless = self.proof_until().is_some() && has_asked_all && !may_learn;
         // A put goes on without the proof, unless its write could get lost with the new disks.
         if (self.gives_up_proof(facts) || is_hopeless) && !waits {
@@ -655,6 +656,11 @@ impl<'a, Id: Copy + Ord> Decisions<'a, Id> {
     /// The home replicas that have promised, and whose states are merged.
     pub(super) fn promisers(&self, facts: &impl Facts<Id>) -> impl Iterator<Item = Id> {
         self.with(Home::has_answered).filter(|home| facts.has_promised(*home))
+    }
+
+    /// The home replicas that were not asked.
+    pub(super) fn unasked(&self) -> impl Iterator<Item = Id> {
+        self.with(|it| it == Home::Unasked)
     }
 
     pub(super) fn empty_disks(&self) -> impl Iterator<Item = Id> {
