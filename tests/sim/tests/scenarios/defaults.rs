@@ -202,7 +202,8 @@ fn hanging_disk_stalls_no_small_region() {
         for key in keys(30) {
             let begun = Instant::now();
             clients[0].put("b", key, "v").await.unwrap();
-            assert!(begun.elapsed() <= 3 * SECOND / 10, "{:?}", begun.elapsed());
+            // A repeated put first asks the far replicas about its first attempt.
+            assert!(begun.elapsed() <= 3 * SECOND / 10 + ROUND_TRIP, "{:?}", begun.elapsed());
         }
     });
 }

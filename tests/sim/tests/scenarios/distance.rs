@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_client::Client;
+use dynkv_client::{Client, Trace};
 use dynkv_node::storage::Space;
 use dynkv_proto::BucketChange;
 use dynkv_sim::world::{World, simulate};
@@ -78,10 +78,13 @@ fn context_from_a_far_node_does_not_lead_there() {
 fn short_timeout_suffices_for_far_replicas() {
     check_apart(3, 3, async |_, client| {
         for round_trips in 2..10 {
-            let (timeout, begun) = (round_trips * ROUND_TRIP, Instant::now());
-            client.put("b", "k", "v").w(6).dw(1).timeout(timeout).await.unwrap();
-            client.get("b", "k").r(6).timeout(timeout).await.unwrap();
-            assert!(begun.elapsed() < ROUND_TRIP * 5 / 2, "repeated: {:?}", begun.elapsed());
+            let (timeout, trace) = (round_trips * ROUND_TRIP, Trace::default());
+            client.put("b", "k", "v").w(6).timeout(timeout).trace(&trace).await.unwrap();
+            client.get("b", "k").r(6).timeout(timeout).trace(&trace).await.unwrap();
+            let steps = trace.steps();
+            let is_attempt = |text: &str| text.starts_with("writes") || text.starts_with("reads");
+            let attempts = steps.iter().filter(|it| it.node.is_none() && is_attempt(&it.text));
+            assert_eq!(attempts.count(), 2, "{steps:#?}");
         }
     });
 }

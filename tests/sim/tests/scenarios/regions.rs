@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, net::IpAddr, time::Duration};
 
-use dynkv_client::{Client, Watch, WatchEvent};
+use dynkv_client::{Client, Error, Watch, WatchEvent};
 use dynkv_proto::{FailureCode, Quorum};
 use dynkv_ring::Change;
 use dynkv_sim::{
@@ -148,7 +148,7 @@ fn cut_region_serves_after_losing_its_homes() {
                 assert!(begun.elapsed() < ROUND_TRIP, "{key}: {:?}", begun.elapsed());
             }
             let claim = client.put("claims", "k", "v").if_absent().await.unwrap_err();
-            assert!(claim.to_string().contains("3 of the 4 home replicas"), "{claim}");
+            assert!(matches!(claim, Error::NotDone { .. }), "{claim}");
         });
     }
 }

@@ -45,7 +45,7 @@ impl Read<'_> {
             }
             Lack::Witnesses => {
                 let lack = asked("too few home replicas answer to tell what the key holds");
-                format!("{lack}. A blind put still works")
+                format!("{lack}. A blind put still works if other nodes stand in")
             }
             Lack::Homes { got, need } => too_few(got, need, "home replicas", "--pr"),
             Lack::Replicas { got, need } => too_few(got, need, "replicas", "-r"),

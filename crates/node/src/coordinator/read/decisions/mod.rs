@@ -683,6 +683,9 @@ impl<'a, Id: Copy + Ord> Decisions<'a, Id> {
             got.replicas = got.replicas.min(self.witnesses() as u8);
         } else if self.quorum.verdict() == Verdict::Met && self.outlook(facts) != Outlook::Enough {
             return if self.has_found_value(facts) { Lack::SlowHomes } else { Lack::Witnesses };
+        } else if self.witnesses() == 0 && !self.is_before_write() && !self.has_found_value(facts) {
+            // Smaller quorums would not help.
+            return Lack::Witnesses;
         }
         // If fallbacks have answered for home replicas, `pr` is what the read has missed.
         if got.homes < need.homes {
