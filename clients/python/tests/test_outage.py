@@ -23,6 +23,7 @@ class Outage(unittest.TestCase):
         self.assertIsNone(counter.add(1))
         refused = [
             lambda: carts.get("cart"),
+            lambda: carts.get_many(["cart"]),
             lambda: carts.delete("cart"),
             lambda: store.bucket("b", delete_wins=True).delete("cart"),
             lambda: carts.update("cart", list, default=[]),
@@ -34,9 +35,9 @@ class Outage(unittest.TestCase):
         def outcome(number):
             with self.assertRaises(dynkv.RequestError) as raised:
                 refused[number]()
-            return raised.exception.outcome
+            return raised.exception.outcome, raised.exception.code
 
-        self.assertEqual(set(together(len(refused), outcome)), {"not_done"})
+        self.assertEqual(set(together(len(refused), outcome)), {("not_done", "quorum")})
         with carts.edit("cart", default=[]) as cart:
             cart.append("tea")
 

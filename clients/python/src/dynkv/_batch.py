@@ -30,9 +30,10 @@ class Operation:
         self.error: RequestError | None = None
         self.result: dict[str, Any] = {}
 
-    def line(self) -> str:
+    def line(self, timeout_ms: int) -> str:
         name = "idempotency_key" if self.is_repeated else "put_id"
-        return json.dumps(self.members | ({name: self.put_id} if self.put_id else {}))
+        members = self.members | {"timeout_ms": timeout_ms}
+        return json.dumps(members | ({name: self.put_id} if self.put_id else {}))
 
     def fail(self, error: RequestError) -> None:
         """Notes the failure of an attempt, with all that is needed to repeat this operation."""
@@ -62,12 +63,12 @@ class _Batch(Request):
         self.is_conditional = any("if_tag" in one.members for one in operations)
         self.repeat_after_s = REPEAT_AFTER_S + _OPERATION_S * len(operations)
 
-    def payload(self) -> bytes:
+    def payload(self, timeout_ms: int) -> bytes:
         # The answer to a whole request was lost.
         if self.is_repeated:
             for operation in self.pending:
                 operation.is_repeated = True
-        return "\n".join(operation.line() for operation in self.pending).encode()
+        return "\n".join(operation.line(timeout_ms) for operation in self.pending).encode()
 
     def check(self, answer: Answer) -> None:
         if answer.status != 200:

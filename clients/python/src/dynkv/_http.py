@@ -99,8 +99,8 @@ class Request:
         #: Ends the next attempt before its time limit.
         self.gives_up: GivesUp = None
 
-    def payload(self) -> bytes | None:
-        """The body of the next attempt."""
+    def payload(self, timeout_ms: int) -> bytes | None:
+        """The body of the next attempt, for which the gateway has `timeout_ms`."""
         return self.body
 
     def check(self, answer: Answer) -> None:
@@ -114,8 +114,10 @@ class Request:
         for name, value in self.parameters.items():
             if value is not None:
                 query += "&" + urlencode({name: "true" if value is True else value})
+        # The gateway must have the time to tell why a request has failed.
+        timeout_ms = min(int(timeout_s * 900) or 1, _TIMEOUT_MAX_MS)
         if self.path.startswith(_TIMED):
-            query += f"&timeout={min(int(timeout_s * 900) or 1, _TIMEOUT_MAX_MS)}ms"
+            query += f"&timeout={timeout_ms}ms"
         target = f"{self.path}?{query[1:]}" if query else self.path
         head = f"{self.method} {prefix}{target} HTTP/1.1\r\n{common_headers}"
         for name, value in self.headers.items():
@@ -124,7 +126,7 @@ class Request:
             return f"{head}{self.times(0)}\r\n".encode("latin-1")
         if self.put_id is not None:
             head += _header("Idempotency-Key" if self.is_repeated else "Dynkv-Put-Id", self.put_id)
-        body = self.payload() or b""
+        body = self.payload(timeout_ms) or b""
         if type(body) is not bytes:
             # A codec may return a buffer, whose length need not count bytes.
             body = memoryview(body).tobytes()
