@@ -27,6 +27,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A node gets one tenth less time than the client waits, so that its answer arrives in time.
 const ANSWER_SHARE: u32 = 10;
 
+/// A conditional write that has missed its majority is repeated only while an eighth of the time
+/// that it has used is left.
+const LAST_ATTEMPT_SHARE: u32 = 8;
+
 /// The end of a call that a node has answered.
 struct Answered {
     /// Whether another node got the request later, and may still act on it.
@@ -207,6 +211,13 @@ impl Call<'_> {
         }
         let left = self.time_left();
         if left.is_zero() || left < ATTEMPT_LIMIT_MIN && self.attempts.count() > 0 {
+            return Err(NextStep::GiveUp);
+        }
+        // A short last attempt may end without an answer, and make a certain refusal unknown.
+        if routing.retry == RetryPolicy::Promised
+            && self.attempts.has_missed_quorum()
+            && left < self.began_at.elapsed() / LAST_ATTEMPT_SHARE
+        {
             return Err(NextStep::GiveUp);
         }
         let farthest = inner.pool.farthest();
