@@ -200,6 +200,12 @@ impl Operation {
         matches!(self, SetFields(_)) || self.overwrites() && *self != Discard
     }
 
+    /// Whether it removes what the read before it has found.
+    pub(crate) fn deletes(&self) -> bool {
+        use Operation::{Delete, DeleteFields, Discard, GetDelete};
+        matches!(self, Delete | DeleteFields(_) | Discard | GetDelete)
+    }
+
     /// Whether the operations of one job write nothing that depends on what they have read.
     pub(crate) fn are_blind(job: &[Operation]) -> bool {
         use Operation::{Delete, DeleteFields, Discard, Expire, GetExpire, Set, SetFields};

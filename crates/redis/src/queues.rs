@@ -200,7 +200,9 @@ async fn attempt(
         is_contended || operations.any(|it| matches!(it, Operation::Read(Read::Ttl { .. })));
     let key = Key { client, bucket, name, deadline, reads_at_leader };
     let only_adds = batch.iter().all(|job| job.operations[0].only_adds());
-    let read = key.read_for_write(only_adds).await.map_err(|error| Failure::Other(error.into()))?;
+    let deletes = batch.iter().any(|job| job.operations[0].deletes());
+    let read = key.read_for_write(only_adds, deletes).await;
+    let read = read.map_err(|error| Failure::Other(error.into()))?;
     let read_at = Instant::now();
     refuse(batch, |job| match job.peer.has_left() {
         true => Err(error("the client has closed its side: keep it open until the reply")),

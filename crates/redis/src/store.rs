@@ -146,9 +146,14 @@ impl Key<'_> {
     }
 
     /// The read before a write. A reply that depends on the key needs the bucket's whole `r`.
-    pub(crate) async fn read_for_write(&self, only_adds: bool) -> Result<Fetched, Error> {
+    pub(crate) async fn read_for_write(
+        &self,
+        only_adds: bool,
+        deletes: bool,
+    ) -> Result<Fetched, Error> {
         let get = if self.reads_at_leader { self.get().at_leader() } else { self.get() };
         let get = if only_adds { get.before_put() } else { get.with_whole_r() };
+        let get = if deletes { get.before_delete() } else { get };
         // The write names its moments in the time of the cluster.
         tokio::join!(get.for_write(None).into_future(), self.client.learn_time()).0
     }

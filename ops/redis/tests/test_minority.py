@@ -23,3 +23,8 @@ class Minority(unittest.TestCase):
         self.assertIsNone(wire("GET session"))
         self.assertRegex(wire("SET session lock NX"), "^TRYAGAIN .*1 of the 2 home replicas")
         self.assertIsNone(wire("GET session"))
+
+        # A delete of what only fallbacks have would leave the older values.
+        dev.run(f"dev stop {place['home_replicas'][2]['node']} --graceful --dir dev")
+        self.assertEqual(wire("SET session carol"), "OK")
+        self.assertRegex(wire("DEL session"), "^TRYAGAIN .*too few home replicas")
