@@ -90,7 +90,7 @@ fn copy_keeps_properties_or_says_why_not() {
     let fleet = Fleet::start();
     for line in [
         "map add b/set member",
-        "bucket set b ttl=1h r=3 siblings_max=7",
+        "bucket set b ttl=1h r=3 w=2 dw=1 siblings_max=7",
         "bucket set empty r=1",
         "bucket set last conflict=lww",
         "put b/k first --blind",

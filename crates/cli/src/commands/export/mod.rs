@@ -157,6 +157,8 @@ fn properties(buckets: &Buckets, bucket: &str) -> Value {
     let mut properties = json::bucket(bucket, set);
     if let Some(members) = properties.as_object_mut() {
         members.retain(|name, _| !unchosen_names(&chosen).contains(&name.as_str()));
+        // An import that names all quorums could not choose `r=2`, `w=2` or `dw=1`.
+        members.retain(|name, value| !matches!(name.as_str(), "pr" | "pw") || *value != 0);
     }
     properties
 }
