@@ -161,7 +161,14 @@ pub(crate) fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
         args[1..end].rotate_left(first - 1);
     }
     let is_bucket_set = typed.starts_with("bucket set ");
+    // After a key, `--help` may come from a variable, and the exit code 0 would call it stored.
+    let stores_text = ["put ", "map assign ", "map add "].iter().any(|it| typed.starts_with(it));
+    let may_be_text = stores_text && args.len() > end + 1;
     let matches = root.try_get_matches_from(&args).map_err(|error| match error.kind() {
+        ErrorKind::DisplayHelp if may_be_text => {
+            let message = "nothing was stored: for help, leave out the other arguments; to store such a text, write `--` before it";
+            clap::Error::raw(ErrorKind::InvalidValue, message)
+        }
         ErrorKind::UnknownArgument if is_bucket_set => property_with_dashes(error, &args),
         _ => error,
     });

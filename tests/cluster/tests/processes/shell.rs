@@ -102,6 +102,7 @@ fn text_names_no_file() {
             let told = sh(&fleet, &format!("dyn {write} {text} 2>&1 || echo $?; dyn {read}"));
             assert!(told.contains("ambiguous") && told.contains("\n2\n@alice"), "{told}");
         }
+        assert_eq!(sh(&fleet, &format!("dyn {write} --help || echo $?")), "2\n");
     }
 }
 
