@@ -77,7 +77,8 @@ pub(crate) struct WriteQuorum {
     /// How many nodes must acknowledge [default: the bucket's]
     #[arg(short, value_name = "N", value_parser = parse_count, help_heading = "Quorum")]
     pub(crate) w: Option<u8>,
-    /// How many of the acknowledging nodes must have the write on disk [default: the bucket's, or else w]
+    /// How many of the acknowledging nodes must have the write on disk [default: the bucket's, or
+    /// else w]
     #[arg(long, value_name = "N", value_parser = parse_count, help_heading = "Quorum")]
     pub(crate) dw: Option<u8>,
     /// How many of the acknowledging nodes must be home replicas [default: the bucket's]

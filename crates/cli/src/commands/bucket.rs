@@ -59,8 +59,8 @@ enum BucketCommand {
 /// expiry wins over concurrent changes. Use it for sessions that are maps, and for rate limits.
 ///
 /// With quorum=majority, reads see all acknowledged writes, for every n. With quorum=local, they
-/// see those of their region, and gets and puts wait for no other region. With quorum=remote, writes
-/// also wait for one replica in another region. quorum=none ends this.
+/// see those of their region, and gets and puts wait for no other region. With quorum=remote,
+/// writes also wait for one replica in another region. quorum=none ends this.
 ///
 /// With --quota 10GiB or quota=10GiB, writes that would take the bucket beyond that size are
 /// refused. Deletes go on. The quota is approximate, and `none` removes it.

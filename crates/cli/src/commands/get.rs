@@ -26,8 +26,8 @@ use crate::{json, output, text};
 /// Prints the bytes of the value and nothing else. A key with siblings (values written at the same
 /// time) prints no value: stderr lists them, and the exit code is 4. If the key does not exist, the
 /// exit code is 1. If nothing is found while all home replicas of the key are down, the read fails
-/// with exit code 3. Stderr tells when a value expires, and if it was deleted at the same time as it
-/// was written. A map or a set is printed as by `dyn map get`.
+/// with exit code 3. Stderr tells when a value expires, and if it was deleted at the same time as
+/// it was written. A map or a set is printed as by `dyn map get`.
 ///
 /// With several keys or --stdin, each line begins with BUCKET/KEY and a tab. The value follows,
 /// with the escapes of `printf %b` for control characters. A map, a set or a counter has a line for

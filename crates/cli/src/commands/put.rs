@@ -22,8 +22,8 @@ use crate::{json, output, text};
 /// exactly what the context covers, with --blind it replaces nothing.
 ///
 /// If the condition of --if-absent or --if-tag does not hold, nothing is written, and the exit code
-/// is 8. If several such puts race, only one succeeds, as long as the nodes agree about which nodes
-/// are up.
+/// is 8. If several such puts race, only one succeeds. Without a majority of the key's home
+/// replicas, they are refused with exit code 3.
 #[derive(Debug, Args)]
 pub(crate) struct Put {
     /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`

@@ -270,7 +270,8 @@ macro_rules! write_settings {
                 self
             }
 
-            /// The number of nodes that must have the write on disk. Default: the bucket's, or else `w`.
+            /// The number of nodes that must have the write on disk. Default: the bucket's, or else
+            /// `w`.
             pub fn dw(mut self, dw: u8) -> $type {
                 self.0.dw = Some(dw);
                 self

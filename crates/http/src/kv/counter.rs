@@ -11,7 +11,7 @@ use crate::address::{Address, Query};
 use crate::gateway::Inner;
 use crate::kv::lifetime::MapLifetime;
 use crate::kv::map::{self, Change, Edit, Id, READ_PARAMETERS};
-use crate::kv::read::{ReadOptions, read};
+use crate::kv::read::{Purpose, ReadOptions, read};
 use crate::problem::Problem;
 
 /// The edits of a change that resets a counter, adds to it, or does one after the other.
@@ -30,6 +30,8 @@ pub(crate) async fn get(
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
     let options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?, &request.headers)?;
+    // An addition needs no read, so no header allows a guessed sum.
+    let options = ReadOptions { purpose: Purpose::Get, ..options };
     let fetched = read(&gateway.client, &address, options).await?;
     let map = fetched.map()?;
     let object = json!({"value": map.count(), "context": map.context.to_string()});

@@ -195,7 +195,7 @@ impl Peers {
         let ended = Instant::now();
         match &answer {
             Ok(_) => self.answered(&peer, ended),
-            // A short silence must not make the peer count as down: reads would stop waiting for it.
+            // A short silence must not make the peer count as down: reads would not wait for it.
             Err(error) if matches!(patience, Patience::WhileHeard | Patience::Suspicious) => {
                 self.unanswered(&peer, error, Duration::ZERO);
             }

@@ -25,11 +25,14 @@ async fn logout_is_not_done_and_the_next_login_survives() {
         cluster.stop(*home).await;
     }
 
-    for (status, route) in [(404, "kv"), (200, "map"), (200, "counter")] {
-        let read = expect(at, status, &format!("GET {route}/b/k?timeout=20s"), "").await;
-        assert_eq!(read.json()["home_replicas"], 0, "{route}");
+    for (status, route) in [(404, "kv"), (200, "map")] {
+        let request = format!("GET {route}/b/k?timeout=20s read-before=addition");
+        assert_eq!(expect(at, status, &request, "").await.json()["home_replicas"], 0, "{route}");
     }
+    expect(at, 503, "GET counter/b/k?timeout=1s read-before=addition", "").await;
     for (request, body) in [
+        ("GET kv/b/k?", ""),
+        ("GET map/b/k?", ""),
         ("DELETE kv/b/k?", ""),
         ("POST touch/b/k?ttl=1h&", ""),
         ("POST map/b/k?", r#"{"edits":[{"op":"remove","field":"milk"}]}"#),

@@ -152,7 +152,7 @@ const NOT_FOLLOWED: [(&str, &str); 6] = [
 ];
 
 /// Other single words in quotes in the source of the problems.
-const NO_CODES: &str = "advice bucket critical day hint local lowercase majority node nothing partition \
+const NO_CODES: &str = "advice critical day hint lowercase node nothing partition \
     problem put replica request seed suspects tombstone zone";
 
 #[test]

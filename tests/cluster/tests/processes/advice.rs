@@ -57,7 +57,7 @@ fn restart(fleet: &mut Fleet, node: usize, options: &[&str]) {
 #[ignore = "`.ci/run clusters`"]
 fn risky_settings_are_mended() {
     let fleet = Fleet::start();
-    for properties in ["dw=0", "r=1 w=1"] {
+    for properties in ["r=1 w=1", "dw=0"] {
         sh(&fleet, &format!("dyn bucket set \"it's\" {properties}"));
         sh(&fleet, &proposed(&fleet, "settings")[0]);
         until_gone(&fleet, "settings");

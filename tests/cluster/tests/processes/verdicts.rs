@@ -62,7 +62,7 @@ fn old_host_is_needed_until_its_data_has_moved() {
     assert!(told.code == Some(5) && dir.join(&good).exists(), "{told:?}");
     assert_eq!(shop.run("bucket list").code, Some(5));
     let key = keys.into_iter().find(is_on_old_host).unwrap();
-    shop.run(&format!("get {key} --timeout 2s")).fails(3, "to call the key absent");
+    shop.run(&format!("get {key} --timeout 2s")).fails(3, "what the key holds");
     let replace = "cluster plan --only-nodes --replace db1=a --replace db1-2=b --replace db1-3=c";
     shop.run(replace).fails(3, "has no copy except on");
     let plan = shop.run(&format!("{replace} --accept-loss db1")).ok();

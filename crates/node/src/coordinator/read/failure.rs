@@ -6,7 +6,7 @@ use dynkv_proto::{Failure, FailureCode};
 
 use crate::{
     coordinator::{
-        read::{Read, decisions::Lack},
+        read::{Read, decisions::lack::Lack},
         request::failure,
     },
     core::placement::losses,

@@ -67,7 +67,8 @@ fn features_that_are_off_are_completed() {
         upgrade(&mut fleet, &others);
         compare(&fleet, &keys, 2);
         let features = report(&fleet, &["cluster", "features"])["features"].clone();
-        assert!(features.as_array().unwrap().iter().all(|it| it["state"] == "on"), "{features}");
+        let not_on = features.as_array().unwrap().iter().filter(|it| it["state"] != "on");
+        assert_eq!(Vec::from_iter(not_on.map(|it| &it["feature"])), ["safety"], "{features}");
         fleet.run(&["bucket", "set", "later", "quota=1MiB"]).ok();
         fleet.run(&["put", "later/stays", "v"]).ok();
         fleet.run(&["delete", "carts/first"]).ok();
