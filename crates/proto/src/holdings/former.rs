@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_ring::{Change, Entry, History, Layout, Member, Membership, NodeId};
 
-use crate::{Feature, Features, Level, defaults::default_quorum, quorum_hosts};
+use crate::{Feature, Features, Level, defaults::default_quorum, majority, quorum_hosts};
 
 /// From this level on, quorums count hosts.
 const COUNTS_HOSTS: Level = Level(6);
@@ -157,6 +157,13 @@ impl FormerQuorums {
     /// The most lenient counting of a member that has left only the first `passed` stages behind.
     pub(super) fn after(&self, passed: u32) -> Option<Counting> {
         self.stages.iter().copied().skip(passed as usize).reduce(Counting::most_lenient)
+    }
+
+    /// Whether a minority of the replicas could acknowledge a write in a stage after the first
+    /// `passed`, by a default that was below `default_w`. No move has spread such a write.
+    pub(super) fn has_had_minority(&self, passed: u32, default_w: usize) -> bool {
+        let mut stages = self.stages.iter().skip(passed as usize);
+        stages.any(|stage| stage.default_w < default_w.min(majority(stage.replicas)))
     }
 
     /// The number of replicas in the latest stage that had at most `replicas`.

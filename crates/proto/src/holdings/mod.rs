@@ -216,8 +216,9 @@ impl Holdings {
         self.replies.get(node).filter(|reply| reply.is_serving)
     }
 
-    /// The members that the others may not reach: those without a [reply](Holdings::reply), and
-    /// those that have missed the end of a move.
+    /// The members whose writes the others may lack: those without a [reply](Holdings::reply),
+    /// those that have missed the end of a move, and those that were not seen to catch up with a
+    /// higher default of `w`.
     pub fn out_of_touch(&self) -> Vec<NodeId> {
         let has_move_ended = self.iter().all(|(_, placement)| placement.is_planned);
         let is_outdated = |told: Configuration| {
@@ -225,7 +226,9 @@ impl Holdings {
         };
         let lags = |reply: &HoldingReply| has_move_ended && reply.configurations().any(is_outdated);
         let members = self.membership.members().map(|state| state.member.id);
-        members.filter(|node| self.reply(node).is_none_or(lags)).collect()
+        let is_behind =
+            |node: &NodeId| self.former.has_had_minority(self.passed(node), self.default_w());
+        members.filter(|node| self.reply(node).is_none_or(lags) || is_behind(node)).collect()
     }
 
     /// Whether the reply of a member tells which partitions its disk holds.

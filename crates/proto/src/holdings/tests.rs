@@ -201,6 +201,14 @@ fn higher_default_counts_only_after_members_have_caught_up() {
     assert_eq!(without_two(enabled(), "a d e"), "unknown");
     assert_eq!(without_two(enabled(), "a"), "yes");
     assert_eq!(without_two(founded(Level::SAFETY), ALL), "yes");
+
+    // They may answer a client while they are cut off from the others.
+    let laggards = Vec::from_iter(ids::<Vec<_>>("a d e").into_iter().map(|node| (node, 0)));
+    let answering = enabled().told(ALL, 0, ALL);
+    let answering = ids::<Vec<_>>(ALL).into_iter().fold(answering, |cluster, node| {
+        cluster.with(node.as_str(), |it| it.laggards = Some(laggards.clone()))
+    });
+    assert_eq!(answering.holdings().out_of_touch(), ids::<Vec<_>>("a d e"));
 }
 
 #[test]

@@ -149,7 +149,7 @@ impl Holdings {
         })
     }
 
-    fn default_w(&self) -> usize {
+    pub(super) fn default_w(&self) -> usize {
         self.buckets.get("").w.into()
     }
 

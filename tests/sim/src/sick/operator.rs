@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynkv_node::storage::Space;
-use dynkv_proto::{BucketQuorum, BucketTtl, Lifetime, NodeInfo, Quorum, Revocation};
+use dynkv_proto::{BucketQuorum, BucketTtl, Lifetime, NodeInfo, Outcome, Quorum, Revocation};
 use dynkv_ring::{Change, Member, NodeId};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -109,7 +109,14 @@ pub(super) async fn import_increments(probe: &Probe) -> Judged {
 
 async fn propose(probe: &Probe, change: Change, nodes: Vec<NodeInfo>) -> Judged {
     let sent = Instant::now();
-    let proposed = probe.client().propose(change, nodes).await;
+    let propose = || probe.client().propose(change.clone(), nodes.clone());
+    let proposed = match propose().await {
+        // The client repeats no proposal whose node has failed while it had the request.
+        Err(error) if error.outcome() == Outcome::Unknown && probe.meets_failure(sent) => {
+            propose().await
+        }
+        proposed => proposed,
+    };
     proposed.map_err(|error| format!("{}: {error}", probe.at("a proposal", sent)))?;
     probe.waited("a proposal", sent, PROPOSAL_MAX)
 }

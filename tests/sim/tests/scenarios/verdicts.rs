@@ -171,6 +171,7 @@ fn host_that_has_written_alone_is_missed_after_the_move() {
 fn hosts_that_have_missed_the_level_are_missed() {
     let expected = ["backup no", "export no", "bucket list no"];
     check(|seed| Case::new(seed, Layout::Enabling, Quorum::None, &[0, 3]), &expected);
+    check(returning(Layout::Enabling, &[0, 3], Return::Restored), &["export apart no"]);
 }
 
 #[test]
