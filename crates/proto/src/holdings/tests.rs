@@ -209,6 +209,10 @@ fn higher_default_counts_only_after_members_have_caught_up() {
         cluster.with(node.as_str(), |it| it.laggards = Some(laggards.clone()))
     });
     assert_eq!(answering.holdings().out_of_touch(), ids::<Vec<_>>("a d e"));
+
+    // Without any report, no partition is known to be safe.
+    let untold = enabled().holdings();
+    assert_eq!(word(&untold.rules_out_former_quorums(&[""], &untold.out_of_touch())), "unknown");
 }
 
 #[test]

@@ -140,7 +140,9 @@ impl Holdings {
             let count = self.count(&placement.homes(), &out, &hosts) + further;
             self.met_rule(&rules, placement, &out, (count.min(absent.len()), replicas))
         });
-        rule.map_or(Answer::Yes, |rule| {
+        let untold = self.membership.partitions().ids().find(|id| self.of(*id).is_none());
+        let otherwise = untold.map_or(Answer::Yes, |id| Answer::Unknown(uncertain(id)));
+        rule.map_or(otherwise, |rule| {
             let nodes = names(lagging.iter().map(|(node, _)| node));
             let them = if lagging.len() == 1 { "it" } else { "them" };
             Answer::Unknown(format!(
