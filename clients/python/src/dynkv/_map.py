@@ -243,7 +243,7 @@ class _Change(Request):
         super().__init__("POST", path, is_repeated=is_repeated, is_write=True, is_once=is_once)
         self.members = members
 
-    def payload(self) -> bytes:
+    def payload(self, timeout_ms: int) -> bytes:
         # After an attempt that may have taken effect, only the id keeps it from counting twice.
         if self.is_repeated:
             self.members.pop("unless_busy", None)
