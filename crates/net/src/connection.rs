@@ -94,10 +94,11 @@ async fn close_when_ended(
     close_for(&quinn, &problem);
 }
 
-/// Closes a connection because the peer's certificate has expired or is revoked.
+/// Closes a connection because the peer's certificate has expired, is revoked or has lost its CA.
 pub(crate) fn close_for(quinn: &quinn::Connection, problem: &CertificateError) {
     let (code, reason) = match problem {
         CertificateError::Revoked => (close_code::REVOKED, "this side's certificate was revoked"),
+        CertificateError::Foreign => (close_code::EXPIRED, "this side's CA was replaced"),
         _ => (close_code::EXPIRED, "this side's certificate has expired"),
     };
     quinn.close(code, reason.as_bytes());

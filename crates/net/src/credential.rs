@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use crate::certs::{BACKDATED, name_of_token};
 use crate::expiring::ExpiringList;
+use crate::identity::Identity;
 use crate::name::PeerName;
 use crate::verify::{CertificateError, dynkv_uri, not_after, tidy_pem};
 
@@ -37,6 +38,17 @@ pub struct Credential {
     is_token: bool,
     pub(crate) issued_s: u64,
     not_after: SystemTime,
+    chain: Chain,
+}
+
+/// A certificate and its intermediate ones. `Debug` hides them, because a token is a secret.
+#[derive(Clone, PartialEq, Eq)]
+struct Chain(Arc<[CertificateDer<'static>]>);
+
+impl fmt::Debug for Chain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Chain").finish_non_exhaustive()
+    }
 }
 
 impl Credential {
@@ -54,10 +66,12 @@ impl Credential {
             let neither = |_| unreadable("it is neither a certificate nor a token".into());
             all.push(token.map_err(neither)?.into());
         }
-        all.iter().map(Credential::read).collect()
+        all.chunks(1).map(Credential::read).collect()
     }
 
-    pub(crate) fn read(certificate: &CertificateDer<'_>) -> Result<Credential, CertificateError> {
+    /// Reads the first certificate of a chain.
+    pub(crate) fn read(chain: &[CertificateDer<'static>]) -> Result<Credential, CertificateError> {
+        let certificate = chain.first().ok_or(CertificateError::NoName)?;
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
             .map_err(|error| CertificateError::Unreadable { reason: error.to_string() })?;
         let uri = dynkv_uri(&parsed)?;
@@ -73,6 +87,7 @@ impl Credential {
             is_token,
             issued_s: not_before_s + BACKDATED.as_secs(),
             not_after: not_after(&parsed),
+            chain: Chain(chain.into()),
         })
     }
 
@@ -124,6 +139,8 @@ impl fmt::Display for Credential {
 #[derive(Debug, Default)]
 pub struct RevocationList {
     revocations: RwLock<Revocations>,
+    /// The endpoint's identity, from the moment at which it has dropped a CA.
+    trusted: RwLock<Option<Identity>>,
     is_stale: AtomicBool,
     expiring: ExpiringList,
     /// Not a `watch`, which would make simulations nondeterministic.
@@ -134,6 +151,15 @@ impl RevocationList {
     /// Adds the revocations of a membership history. The connections that they concern end.
     pub fn learn(&self, history: &History) {
         if self.revocations.write().learn(history) {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Follows a renewal of the endpoint. The connections that a dropped CA has allowed end.
+    pub(crate) fn renew(&self, old: &Identity, new: &Identity) {
+        let mut trusted = self.trusted.write();
+        if trusted.is_some() || !new.has_all_cas_of(old) {
+            *trusted = Some(new.clone());
             self.changed.notify_waiters();
         }
     }
@@ -162,13 +188,17 @@ impl RevocationList {
         &self.expiring
     }
 
-    /// Waits until a credential is revoked or expires, and returns the reason.
+    /// Waits until a credential is revoked, expires or loses its CA, and returns the reason.
     pub async fn ended(&self, credential: &Credential) -> CertificateError {
         loop {
             let mut changed = pin!(self.changed.notified());
             // Register before the check, so that no change is missed in between.
             changed.as_mut().enable();
             if let Err(reason) = self.check(credential) {
+                return reason;
+            }
+            let trusted = self.trusted.read().clone();
+            if let Some(Err(reason)) = trusted.map(|it| it.verify(&credential.chain.0)) {
                 return reason;
             }
             let left = credential.time_left().unwrap_or_default();

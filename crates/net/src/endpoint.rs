@@ -242,7 +242,7 @@ impl Endpoint {
     }
 
     /// Replaces the certificate, the key and the CA for all connections made from now on. Open
-    /// connections stay as they are.
+    /// connections stay, unless only a CA that is dropped has issued the peer's certificate.
     ///
     /// # Errors
     /// [`IdentityError::OtherName`] if the certificate contains another name than the current one,
@@ -259,6 +259,7 @@ impl Endpoint {
                 .map_err(|error| IdentityError::Tls { reason: error.to_string() })?;
             self.0.quinn.set_server_config(Some(server.clone()));
         }
+        self.0.revocations.renew(&current, &identity);
         *current = identity;
         Ok(())
     }
@@ -273,7 +274,9 @@ impl Endpoint {
         {
             return self.set_identity(identity);
         }
-        *self.0.identity.lock() = identity;
+        let mut current = self.0.identity.lock();
+        self.0.revocations.renew(&current, &identity);
+        *current = identity;
         Ok(())
     }
 
@@ -581,9 +584,7 @@ fn peer_credential(connection: &quinn::Connection) -> Result<Credential, Certifi
     let chain = connection
         .peer_identity()
         .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-    Credential::read(
-        chain.as_deref().and_then(|chain| chain.first()).ok_or(CertificateError::NoName)?,
-    )
+    Credential::read(&chain.unwrap_or_default())
 }
 
 async fn open_stream(

@@ -120,7 +120,7 @@ impl TokenVerifier {
         let certificate = CertificateDer::from(der);
         let chain = self.chain.verify_client_cert(&certificate, &[], UnixTime::now());
         chain.map_err(|error| certificate_error(&error))?;
-        let token = Credential::read(&certificate)?;
+        let token = Credential::read(&[certificate])?;
         if !token.is_token() {
             return Err(CertificateError::NotAToken);
         }
@@ -141,7 +141,7 @@ pub fn client_name(connection: &ServerConnection) -> Option<PeerName> {
 /// The certificate that a client has presented. `None` if it has presented none.
 pub fn client_credential(connection: &ServerConnection) -> Option<Credential> {
     // The handshake has verified the certificate and its name.
-    Credential::read(connection.peer_certificates()?.first()?).ok()
+    Credential::read(connection.peer_certificates()?).ok()
 }
 
 #[cfg(test)]

@@ -147,6 +147,15 @@ impl Identity {
         self.0.roots.roots.iter().any(|root| other.0.roots.roots.contains(root))
     }
 
+    pub(crate) fn has_all_cas_of(&self, other: &Identity) -> bool {
+        other.0.roots.roots.iter().all(|root| self.0.roots.roots.contains(root))
+    }
+
+    /// Verifies that one of its CAs has issued the chain of a peer.
+    pub(crate) fn verify(&self, chain: &[CertificateDer<'static>]) -> Result<(), CertificateError> {
+        verify(chain, self.roots(), self.provider())
+    }
+
     /// The names and addresses for which HTTPS clients accept the certificate.
     pub fn hosts(&self) -> Vec<String> {
         self.key().cert.first().and_then(|der| crate::certs::hosts_in(der).ok()).unwrap_or_default()
@@ -273,21 +282,30 @@ fn trust(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, 
     Ok(Arc::new(roots))
 }
 
+fn verify(
+    chain: &[CertificateDer<'static>],
+    roots: &Arc<RootCertStore>,
+    provider: &Arc<CryptoProvider>,
+) -> Result<(), CertificateError> {
+    let unreadable = |reason: String| CertificateError::Unreadable { reason };
+    let (leaf, intermediates) =
+        chain.split_first().ok_or_else(|| unreadable("it is empty".to_owned()))?;
+    WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
+        .build()
+        .map_err(|error| unreadable(error.to_string()))?
+        .verify_client_cert(leaf, intermediates, UnixTime::now())
+        .map(drop)
+        .map_err(|error| certificate_error(&error))
+}
+
 /// Checks our own certificate as the peers will. Here the error can name the file.
 fn check(
     chain: &[CertificateDer<'static>],
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Credential, CertificateError> {
-    let unreadable = |reason: String| CertificateError::Unreadable { reason };
-    let (leaf, intermediates) =
-        chain.split_first().ok_or_else(|| unreadable("it is empty".to_owned()))?;
-    let now = UnixTime::now();
-    WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-        .build()
-        .map_err(|error| unreadable(error.to_string()))?
-        .verify_client_cert(leaf, intermediates, now)
-        .map_err(|error| certificate_error(&error))?;
+    verify(chain, roots, provider)?;
+    let leaf = &chain[0];
     let (name, _) = read_name(leaf)?;
     if name.is_node() {
         let algorithms = provider.signature_verification_algorithms.all;
@@ -296,14 +314,14 @@ fn check(
                 verify_server_cert_signed_by_trust_anchor(
                     &leaf,
                     roots,
-                    intermediates,
-                    now,
+                    &chain[1..],
+                    UnixTime::now(),
                     algorithms,
                 )
             })
             .map_err(|error| certificate_error(&error))?;
     }
-    Credential::read(leaf)
+    Credential::read(chain)
 }
 
 #[cfg(test)]

@@ -244,15 +244,16 @@ async fn new_ca_replaces_the_old_one_without_a_restart() {
     let open = one.endpoint.connect(two.addr(), Expect::AnyNode).await.unwrap();
     // Each step at one node after the other. New connections succeed all the time.
     for (cluster, ca) in [(&old, &both), (&new, &both), (&new, &new.ca.cert_pem().to_owned())] {
+        assert!(open.call(Class::Background, request("x"), LONG).await.is_ok());
         for (node, id) in [(&one, "n1"), (&two, "n2")] {
             node.endpoint.set_identity(renewed(cluster, ca, id)).unwrap();
             talk().await.unwrap();
         }
     }
-    // The old CA is no longer accepted, but open connections go on.
+    // The old CA is no longer accepted, not even on open connections.
     let stranger = old.client(Options::default()).connect(one.addr(), Expect::AnyNode).await;
     assert!(stranger.is_err());
-    assert!(open.call(Class::Background, request("x"), LONG).await.is_ok());
+    assert!(open.call(Class::Background, request("x"), LONG).await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
