@@ -35,7 +35,6 @@ pub struct Replace {
     r: Option<u8>,
     pr: Option<u8>,
     condition: Option<Condition>,
-    is_blind: bool,
     /// Whether a delete fails with [`ReplaceError::Absent`] if it finds no value.
     needs_value: bool,
 }
@@ -89,7 +88,7 @@ impl Delete {
 
 impl Replace {
     fn new(write: Write) -> Replace {
-        Replace { write, r: None, pr: None, condition: None, is_blind: false, needs_value: true }
+        Replace { write, r: None, pr: None, condition: None, needs_value: true }
     }
 
     /// The number of replicas that must answer the read. Default: see [`Get::for_write`].
@@ -104,16 +103,10 @@ impl Replace {
         self
     }
 
-    /// Writes only if `holds` accepts the read. A write that replaces all values also needs the key
-    /// to be unchanged since that read, and otherwise reads again.
+    /// Writes only if `holds` accepts the read, and the key is unchanged since then. Otherwise it
+    /// reads again. A context of the write must cover all values of that read.
     pub fn only_if(mut self, holds: impl Fn(&Fetched) -> bool + Send + Sync + 'static) -> Replace {
         self.condition = Some(Box::new(holds));
-        self
-    }
-
-    /// Uses the read only for the [condition](Replace::only_if), and replaces nothing.
-    pub fn blind(mut self) -> Replace {
-        self.is_blind = true;
         self
     }
 
@@ -171,7 +164,7 @@ impl Replace {
     }
 
     fn takes_context(&self) -> bool {
-        self.write.context.is_none() && !self.is_blind
+        self.write.context.is_none()
     }
 
     /// Whether this is a first delete of all values, and its read has found none.
@@ -196,7 +189,11 @@ impl Replace {
         let is_done =
             write.retry && current.siblings.iter().any(|it| Some(it.put_id) == write.put_id);
         let holds = self.condition.as_ref().is_none_or(|holds| {
-            holds(current) && write.if_tag.is_none_or(|tag| tag == current.tag())
+            // Only a tag makes the condition atomic, and a write with a tag replaces all values.
+            let all = &current.siblings;
+            holds(current)
+                && write.if_tag.is_none_or(|tag| tag == current.tag())
+                && write.context.as_ref().is_none_or(|it| covered(all.iter(), it) == all.len())
         });
         // After a successful first attempt the condition cannot hold any more. Only the nodes know
         // of a delete, or of a value that was replaced since.
@@ -225,12 +222,8 @@ impl Replace {
             let is_blind = keeps_others || is_plain_put && distrusts_read;
             write.context = (!is_blind).then(|| current.context.clone());
         }
-        // A write with a tag replaces all values. One that is meant to leave some cannot have it.
-        let all = &current.siblings;
-        if self.condition.is_some()
-            && write.context.as_ref().map_or(0, |it| covered(all.iter(), it)) == all.len()
-        {
-            write.if_tag.get_or_insert_with(|| current.tag());
+        if self.condition.is_some() {
+            write.if_tag = Some(if write.context.is_some() { current.tag() } else { NO_TAG });
         }
         Ok(write)
     }

@@ -111,6 +111,12 @@ impl Write {
                 "a blind write replaces nothing: it has no context or if_tag, and deletes nothing",
             ));
         }
+        let allows_values = |it: &Condition| it.holds(&etag_of_dot("")) || !it.holds(ABSENT);
+        if self.blind && self.condition.as_ref().is_some_and(allows_values) {
+            return Err(Problem::invalid(
+                "a conditional write replaces all values of the key: leave out blind, or the condition",
+            ));
+        }
         // Where a delete wins, the context is required to tell an edit from a new login. A delete
         // is neither, and a condition tells them apart unless it holds with and without a value.
         let tells = |it: &Condition| !it.holds(ABSENT) || !it.holds(&etag_of_dot(""));
@@ -172,9 +178,6 @@ impl Write {
     async fn replace(&self, mut replace: Replace) -> Result<Replaced, Problem> {
         if let Some(condition) = self.condition.clone() {
             replace = replace.only_if(move |current| condition.holds(&etag(current)));
-        }
-        if self.blind {
-            replace = replace.blind();
         }
         replace.await.map_err(|error| match error {
             ReplaceError::Read(error) => Problem::from(error).before_write(),

@@ -151,8 +151,14 @@ async fn condition_replaces_no_unread_value() {
     let old = expect(at, 200, &format!("PUT kv/b/k?if_tag={ABSENT}"), "old").await;
     let stale = format!("dynkv-context={}", old.header("dynkv-context"));
     expect(at, 200, "PUT kv/b/k?w=3", "unread").await;
-    expect(at, 200, &format!("PUT kv/b/k?w=3 if-match=* {stale}"), "stale").await;
-    expect(at, 200, "PUT kv/b/k?w=3&blind if-match=*", "blind").await;
+    // A condition is atomic only if its write replaces all values.
+    expect(at, 412, &format!("PUT kv/b/k if-match=* {stale}"), "stale").await;
+    expect(at, 412, &format!("DELETE kv/b/k if-match=* {stale}"), "").await;
+    expect(at, 400, "PUT kv/b/k?blind if-match=*", "blind").await;
+    expect(at, 412, "PUT kv/b/k?blind if-none-match=*", "blind").await;
+    expect(at, 200, "PUT kv/b/new?blind if-none-match=*", "blind").await;
+    expect(at, 200, &format!("PUT kv/b/k?w=3 {stale}"), "stale").await;
+    expect(at, 200, "PUT kv/b/k?w=3&blind", "blind").await;
     expect(at, 200, &format!("DELETE kv/b/k?w=3 {stale}"), "").await;
     let read = expect(at, 300, "GET kv/b/k", "").await;
     assert_eq!(read.json()["siblings"].as_array().unwrap().len(), 3, "{}", read.text());

@@ -87,7 +87,8 @@ impl Dev {
         let etag = read.header("etag");
         self.http(304, &format!("GET /v1/kv/b/k?wait=1ms if-none-match:{etag}"), "");
         self.http(412, "PUT /v1/kv/b/k if-none-match:*", "v");
-        self.http(200, &format!("POST /v1/kv/b/k?blind if-match:{etag}"), "w");
+        self.http(200, &format!("POST /v1/kv/b/k?w=3 if-match:{etag} dynkv-meta-by:me"), "v");
+        self.http(200, "POST /v1/kv/b/k?blind", "w");
         self.http(300, "GET /v1/kv/b/k", "");
         self.http(200, "GET /v1/locate/b/k?versions", "");
         let batch = [
