@@ -180,7 +180,8 @@ impl store_server::Store for Store {
         let EmptyBucketRequest { bucket, confirm, prefix, drop } = request.into_inner();
         let mut emptying = Emptying::new(bucket);
         emptying.times = times;
-        (emptying.prefix, emptying.drops) = (prefix.into(), drop);
+        emptying.prefix = empty::prefix(prefix.as_deref())?;
+        emptying.drops = drop;
         let steps = empty::steps(&self.gateway, &caller, emptying, confirm.as_bytes()).await?;
         let message = |step| {
             let (progress, end) = match step {

@@ -107,15 +107,17 @@ pub(crate) async fn empty(
     Ok(response)
 }
 
+/// The prefix of the keys to delete. An empty one is probably a variable without a value.
+pub(crate) fn prefix(given: Option<&[u8]>) -> Result<Vec<u8>, Problem> {
+    match given {
+        Some([]) => Err(Problem::invalid("prefix is empty: leave it out to delete all keys")),
+        _ => Ok(given.unwrap_or_default().into()),
+    }
+}
+
 fn parse(bucket: String, query: &Query) -> Result<Emptying, Problem> {
     let mut emptying = Emptying::new(bucket);
-    emptying.prefix = match query.bytes("prefix") {
-        // Probably a variable without a value.
-        Some([]) => {
-            return Err(Problem::invalid("prefix is empty: leave it out to delete all keys"));
-        }
-        prefix => prefix.unwrap_or_default().into(),
-    };
+    emptying.prefix = prefix(query.bytes("prefix"))?;
     emptying.drops = match query.bytes("drop") {
         Some([]) => return Err(Problem::invalid("drop is empty: write true or false")),
         _ => query.flag("drop")?,

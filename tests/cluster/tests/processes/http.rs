@@ -53,9 +53,11 @@ assert store.ChangeMap(once).quantities == {'milk': 4}
 ";
     let refusals = "
 stale = dynkv.DeleteRequest(**session, if_tag=read.tag)
+no_prefix = dynkv.EmptyBucketRequest(bucket='sessions', confirm='sessions', prefix=b'')
 clear_one = dynkv.ChangeMapRequest(**bob, edits=[dynkv.MapEdit(field='milk', clear=True)])
 for call, request, code in [
     (store.Delete, stale, 'FAILED_PRECONDITION'),
+    (lambda it: list(store.EmptyBucket(it)), no_prefix, 'INVALID_ARGUMENT'),
     (store.Put, dynkv.PutRequest(**session, if_tag=''), 'INVALID_ARGUMENT'),
     (store.Put, dynkv.PutRequest(**session, ttl_ms=0), 'INVALID_ARGUMENT'),
     (store.ChangeMap, clear_one, 'INVALID_ARGUMENT'),

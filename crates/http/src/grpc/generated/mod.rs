@@ -450,9 +450,10 @@ pub struct EmptyBucketRequest {
     /// The name of the bucket again.
     #[prost(string, tag = "2")]
     pub confirm: ::prost::alloc::string::String,
-    /// Deletes only keys that begin with these bytes.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub prefix: ::prost::bytes::Bytes,
+    /// Deletes only keys that begin with these bytes. To delete all keys, leave it unset: an empty
+    /// prefix is refused.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub prefix: ::core::option::Option<::prost::bytes::Bytes>,
     /// Also resets the properties, except `conflict`, if the run is complete. Needs an admin.
     #[prost(bool, tag = "4")]
     pub drop: bool,
