@@ -10,7 +10,8 @@
 //!   the entry cannot be decided.
 //!
 //! A disk that was restored from a snapshot has a new id. It keeps its data, unless a round was
-//! decided since the snapshot. So does a store that returns after its node has used another one.
+//! decided since the snapshot. So does a store that returns after its node has used another one,
+//! unless an operator has given it up.
 //!
 //! See `docs/internals/protocols/garbage-collection.md`. In a large cluster, an admitted disk must
 //! also enrol for each partition: see `keepers`.
@@ -25,7 +26,8 @@ use std::{
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
-    Admit, AdmitReply, Failure, FailureCode, Frame, Marks, PartitionMarks, RecoveryChange,
+    Admit, AdmitReply, Failure, FailureCode, Frame, Holder, Marks, NodeInfo, PartitionMarks,
+    RecoveryChange,
 };
 use dynkv_ring::{Change, History, NodeId, PartitionId, most_hosts};
 use futures_util::{StreamExt, stream::FuturesUnordered};
@@ -82,16 +84,16 @@ impl Admission {
                 }
             }
         }
-        let is_old = tokio::select! {
+        let useless = tokio::select! {
             biased;
-            () = until_set_aside(core) => true,
-            () = confirm(core) => false,
+            () = until_set_aside(core) => {
+                Some("this node has missed a decided garbage collection round")
+            }
+            () = confirm(core) => is_given_up(core).then_some("an operator has given up the writes of this node"),
         };
         let storage = &*core.replica.storage;
-        let noted = if is_old {
-            tracing::error!(
-                "this node has missed a decided garbage collection round: its disk is an old copy, and is set aside"
-            );
+        let noted = if let Some(cause) = useless {
+            tracing::error!("{cause}: its disk is an old copy, and is set aside");
             core.metrics.disks_set_aside.inc();
             disk::note_old(storage).await
         } else {
@@ -208,6 +210,16 @@ async fn until_set_aside(core: &Core) {
     while is_awaited(core) {
         sleep(WAIT_MAX).await;
     }
+}
+
+/// Whether an operator has accepted the loss of this disk. It must not return then, because an
+/// import may have restored its writes, and increments would count twice.
+fn is_given_up(core: &Core) -> bool {
+    let view = core.cluster.view();
+    let NodeInfo { id: node, disk, .. } = core.cluster.me;
+    let is_first = view.membership.member(&node).is_some_and(|it| it.first_disk == Some(disk));
+    let disk = if is_first { Holder::FIRST_DISK } else { disk };
+    view.recoveries.is_given_up(&Holder { node, disk })
 }
 
 /// After a restore of the whole cluster, waits until this node is connected to most hosts. Only

@@ -83,6 +83,28 @@ fn partitions_wait_for_their_volumes_or_an_operator() {
 
 #[test]
 #[ignore = "`.ci/run clusters`"]
+fn disk_that_was_given_up_does_not_return() {
+    let mut fleet = Fleet::start();
+    fleet.kill(0);
+    fleet.run(&["counter", "add", "b/views", "5"]).ok();
+    swap(&mut fleet, &[1, 2], "volume", None);
+    fleet.start_node(0);
+    fleet.write_cluster_file();
+    wait_for_problem(&fleet, "accept-loss n2 n3");
+    fleet.run(&["cluster", "accept-loss", "n2", "n3"]).ok();
+    fleet.run(&["node", "removable", "n2", "--wait"]).ok();
+    // The operator makes up for the loss.
+    assert_eq!(fleet.run(&["counter", "add", "b/views", "5", "-w", "3"]).ok().trim(), "5");
+
+    swap(&mut fleet, &[1], "new", Some("volume"));
+    fleet.process(1).wait_for_log("has given up");
+    fleet.run(&["node", "removable", "n2", "--wait"]).ok();
+    assert_eq!(fleet.run(&["counter", "get", "b/views", "-r", "3"]).ok().trim(), "5");
+    wait_for_problem(&fleet, "store.aside-");
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
 fn node_that_was_not_restored_gives_way() {
     let mut fleet = filled();
     fleet.run(&["snapshot", "create", "s"]).ok();
