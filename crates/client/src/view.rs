@@ -70,9 +70,8 @@ impl ClusterView {
         let theirs =
             reply.history.map(|bytes| History::from_bytes(&bytes)).transpose()?.unwrap_or_default();
         // A restore takes the history and the boot counters back, which no merge can do.
-        let generation = |history| Recoveries::fold(history).generation();
         if theirs.founding() == self.history.founding()
-            && generation(&theirs) != generation(&self.history)
+            && !Recoveries::fold(&theirs).past().agrees_with(Recoveries::fold(&self.history).past())
         {
             return ClusterView::new().with(&theirs, reply.nodes);
         }

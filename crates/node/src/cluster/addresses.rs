@@ -32,18 +32,25 @@ const NODES_MAX: usize = 20_000;
 impl Addresses {
     /// Loads the addresses that the last run has stored. `me` gets a higher boot counter if an
     /// earlier run had raised its own above that of the data directory.
+    ///
+    /// A node that `is_restored` with the whole cluster forgets them if its own address has changed.
+    /// It may be part of a rehearsal, whose clients must not learn the addresses of the live nodes.
     pub(super) fn load(
         storage: Arc<dyn Storage>,
         me: &mut NodeInfo,
+        is_restored: bool,
         changed: ChangeNotifier,
     ) -> Result<Addresses, StorageError> {
         // Addresses are only a hint: unreadable ones are learned again.
-        let known = match storage.get(Space::Meta, &NODES)? {
+        let mut known = match storage.get(Space::Meta, &NODES)? {
             Some(bytes) => decode_nodes(&bytes),
             None => Vec::new(),
         };
         if let Some(own) = known.iter().find(|info| info.id == me.id) {
             me.boot = me.boot.max(own.boot.saturating_add(1));
+            if is_restored && own.address != me.address {
+                known.clear();
+            }
         }
         let nodes = Mutex::new(BTreeMap::from([(me.id, me.clone())]));
         let addresses =

@@ -127,9 +127,9 @@ impl Cluster {
         let (stored, history) = StoredHistory::load(&*storage)?;
         let record = Record::load(&*storage)?;
         let changed = ChangeNotifier::default();
-        let addresses = Addresses::load(storage.clone(), &mut me, changed.clone())?;
+        let awaits_hosts = storage.get(Space::Meta, &disk::AWAITS_HOSTS)?.is_some();
+        let addresses = Addresses::load(storage.clone(), &mut me, awaits_hosts, changed.clone())?;
         let admitted = AtomicBool::new(disk::is_admitted(&*storage, me.disk)?);
-        let awaits_hosts = storage.get(Space::Meta, &disk::AWAITS_HOSTS)?.is_some().into();
         let is_torn =
             storage.get(Space::Meta, &disk::REFILLING)?.is_some_and(|it| it == disk::TORN);
         let condition = if is_torn { Disk::Torn } else { Disk::Sound };
@@ -149,7 +149,7 @@ impl Cluster {
             revocations: OnceLock::new(),
             outdated: tokio::sync::SetOnce::new(),
             admitted,
-            awaits_hosts,
+            awaits_hosts: AtomicBool::new(awaits_hosts),
             merging: tokio::sync::Mutex::new(stored),
             record: Mutex::new(record),
             search: Mutex::default(),

@@ -38,8 +38,8 @@ pub enum RestoreAs<'a> {
 /// The restore of a cluster whose nodes all return to the same moment.
 #[derive(Clone, Copy, Debug)]
 pub struct WholeCluster<'a> {
-    /// Nodes refuse disks of another generation, so it must be the same on all nodes, and differ
-    /// from that of each earlier restore. Default: the one after that of the snapshot.
+    /// Nodes refuse disks of another generation, so it must be the same on all nodes. Default:
+    /// the one after that of the snapshot.
     pub generation: Option<u16>,
     /// Whether the node forgets the addresses of all others. It then finds them through its seeds
     /// alone, so the restored cluster can run beside the one from which the snapshot was taken.

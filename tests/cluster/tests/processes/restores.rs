@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use dynkv_client::{Client, ClusterFile};
 use dynkv_tests::{
     process::{command, run},
     wait::eventually,
@@ -85,9 +86,11 @@ fn rehearsal_runs_beside_the_live_cluster() {
     let mut live = filled();
     back_up(&live, "s");
     live.run(&["put", "b/k1", "live"]).ok();
-    let mut spare = spare_of(&live, &["--new-addresses"]);
+    let mut spare = spare_of(&live, &[]);
     (0..2).for_each(|node| spare.start_node(node));
     spare.write_cluster_file();
+    let status = String::from_utf8(spare.run(&["status", "--json"]).stdout).unwrap();
+    assert!(status.contains(spare.address(0)) && !status.contains(live.address(2)), "{status}");
     // The address of n3 is not known yet.
     let words = ["snapshot", "backup", "--to", &spare.text("backups")];
     runtime().block_on(eventually("a backup without n3", async || {
@@ -143,6 +146,32 @@ fn two_restores_of_one_backup_stay_apart() {
     let mut spare = spare_of(&live, &["--new-addresses"]);
     start_all(&mut spare);
     assert_eq!([&live, &spare, &live, &spare].map(|fleet| rotate(fleet, &shared)), [2, 3, 3, 3]);
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn running_client_follows_a_second_restore() {
+    let restore_all = |fleet: &mut Fleet| {
+        (0..3).for_each(|node| restore_in_place(fleet, "s", node));
+        for node in 0..3 {
+            let address = fleet.address(node).to_owned();
+            fleet.start_node_with(node, &address, &[]);
+        }
+        fleet.run(&["node", "removable", "n1", "--wait"]).ok();
+    };
+    let mut fleet = Fleet::start();
+    back_up(&fleet, "s");
+    restore_all(&mut fleet);
+    fleet.run(&["bucket", "set", "b", "w=3"]).ok();
+    let runtime = runtime();
+    let file = ClusterFile::load(fleet.cluster_file()).unwrap();
+    let client = runtime.block_on(Client::connect(&file)).unwrap();
+    assert_eq!(client.view().buckets().get("b").w, 3);
+
+    restore_all(&mut fleet);
+    runtime.block_on(eventually("the client forgets the property", async || {
+        (client.refresh().await.ok()?.buckets().get("b").w == 2).then_some(())
+    }));
 }
 
 #[test]
@@ -215,7 +244,14 @@ fn restore_on_another_machine_needs_the_record() {
     back_up(&fleet, "s");
     // A container has no folder for the record.
     let mut revoke = command(DYN, &fleet.path("admin.toml"));
-    let told = run(revoke.args(["cert", "revoke", "till", "--cluster", &fleet.text("admin.toml")]));
+    let told = run(revoke.args([
+        "cert",
+        "revoke",
+        "till",
+        "--force",
+        "--cluster",
+        &fleet.text("admin.toml"),
+    ]));
     let line = told.stderr.lines().find(|line| line.starts_with('{')).unwrap().to_owned();
     told.ok();
     let record = fleet.text("record.json");

@@ -41,12 +41,12 @@ pub(super) struct Restore {
     /// All nodes of the cluster are restored from the same backup, and none of them runs
     #[arg(long)]
     whole_cluster: bool,
-    /// Nodes refuse disks of another generation. If you repeat a restore, give all nodes a number
-    /// above that of the last one [default: one above that of the snapshot]
+    /// Nodes refuse disks of another generation. Give all nodes the same number
+    /// [default: one above that of the snapshot]
     #[arg(long, value_name = "NUMBER", requires = "whole_cluster")]
     generation: Option<u16>,
-    /// The cluster is restored to other machines. Its nodes find each other only through their
-    /// seeds, and do not contact the machines from which the backup was taken
+    /// The nodes find each other only through their seeds, and do not contact the machines from
+    /// which the backup was taken. A node that starts with another address does so by itself
     #[arg(long, requires = "whole_cluster")]
     new_addresses: bool,
     /// A copy of the record of `dyn cert revoke`, or `none` if nothing was revoked since the
@@ -243,7 +243,7 @@ impl Restore {
         }
         if let Some(generation) = generation {
             output::note(format_args!(
-                "the cluster continues as generation {generation}, and refuses disks of any other. If an earlier restore had this number, restore all nodes with a greater --generation"
+                "the cluster continues as generation {generation}, and refuses the disks of any other restore"
             ));
         }
         Ok(Exit::Ok)
