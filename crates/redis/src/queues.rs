@@ -200,7 +200,7 @@ async fn attempt(
         is_contended || operations.any(|it| matches!(it, Operation::Read(Read::Ttl { .. })));
     let key = Key { client, bucket, name, deadline, reads_at_leader };
     let only_adds = batch.iter().all(|job| job.operations[0].only_adds());
-    let deletes = batch.iter().any(|job| job.operations[0].deletes());
+    let deletes = batch.iter().flat_map(|job| &job.operations).any(Operation::deletes);
     let read = key.read_for_write(only_adds, deletes).await;
     let read = read.map_err(|error| Failure::Other(error.into()))?;
     let read_at = Instant::now();
