@@ -38,7 +38,7 @@ def check_data(cluster: Cluster, dyn: Path) -> None:
 
 def check_revocation(cluster: Cluster, dyn: Path) -> None:
     """The history has the revocation."""
-    cluster.run("cert revoke gone", dyn)
+    cluster.run("cert revoke gone --force", dyn)
     expect("the revocation", "client gone" in cluster.run("cluster history", dyn), wanted=True)
 
 

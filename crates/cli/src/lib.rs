@@ -17,6 +17,7 @@ mod fields;
 mod files;
 mod help;
 mod import;
+mod issued;
 mod json;
 mod keys;
 mod nodes;

@@ -116,7 +116,7 @@ fn read(path: &Path, founding: Option<FoundingId>) -> Result<Vec<Revocation>, Cl
 }
 
 /// The folder of the user's records, beside the default folder of `dyn dev`.
-fn folder() -> PathBuf {
+pub(crate) fn folder() -> PathBuf {
     let mut dev = ClusterFile::default_path();
     dev.pop();
     dev.with_file_name("revoked")

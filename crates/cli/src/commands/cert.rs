@@ -304,6 +304,7 @@ impl Token {
         let name =
             PeerName::client(ca.cluster(), &self.name, self.role)?.limited_to(self.bucket)?;
         let token = ca.token(&name, Validity::lasting(self.days))?;
+        crate::issued::note(&name);
         note_expiry(&token, None);
         files::print(format!("{token}\n").as_bytes(), Access::Private)
     }

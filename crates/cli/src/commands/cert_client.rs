@@ -75,6 +75,7 @@ impl Client {
         };
         let hosts = self.hosts.or_those_of(old.as_ref().map(|file| file.certificate.clone()));
         let issued = ca.issue_for(&name, &hosts, self.issue.validity(2 * 365))?;
+        crate::issued::note(&name);
         // An authority that the former file does not know belongs to a new cluster.
         let is_known =
             |file: &&ClusterFile| file.ca.contains(ca.cert_pem()) || trusted.contains(&file.ca);

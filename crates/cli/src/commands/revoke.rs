@@ -17,7 +17,7 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{ANSWER_WITHIN, ask_status, check_founded, wait_until_known};
 use crate::revoked::Record;
-use crate::{files, output};
+use crate::{files, issued, output};
 
 /// Withdraw certificates and tokens: all nodes and gateways refuse them, and end their connections
 ///
@@ -26,6 +26,9 @@ use crate::{files, output};
 ///
 /// The command also records the cluster's revocations in $XDG_DATA_HOME/dynkv/revoked. Keep that
 /// file: a restore of the whole cluster needs it.
+///
+/// The cluster has no list of clients. So if your user has issued no credential for NAME on this
+/// machine, NAME may be misspelled: the command revokes it, but ends with exit code 5.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("what").required(true)))]
 pub(super) struct Revoke {
@@ -43,7 +46,7 @@ pub(super) struct Revoke {
     #[arg(long, value_name = "HEX", group = "what", value_parser = parse_serial)]
     serial: Option<String>,
     /// Go on even if this command or a running node uses the credential, or if NAME is also a node
-    /// or a file
+    /// or a file. Do not check the spelling of NAME
     #[arg(long)]
     force: bool,
     /// Print the result as JSON
@@ -100,11 +103,14 @@ impl Revoke {
                 output::line(format_args!("revoked: {revocation}"))?;
             }
         }
-        if self.name.is_some() {
-            output::note(
-                "the cluster has no list of clients, and accepts a misspelled name, too: after some \
-                 seconds, check that the old credential is refused",
-            );
+        if let Some(name) = &self.name
+            && !self.force
+            && !issued::contains(client.cluster(), name)
+        {
+            output::note(format_args!(
+                "{name} may be misspelled, because your user has issued no credential with this name on this machine: check that the old credential is refused, or revoke it with --file"
+            ));
+            return Ok(Exit::Unknown);
         }
         Ok(Exit::Ok)
     }

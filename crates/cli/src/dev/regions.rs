@@ -82,7 +82,7 @@ impl Regions {
     }
 
     /// Names the regions at the first run, and waits until they are ready. Then makes `local` the
-    /// default quorum, because two of six replicas can miss a put. Returns whether it is that.
+    /// default quorum. Returns whether it is that.
     pub(crate) async fn name(&self, file: &ClusterFile) -> Result<bool, CliError> {
         let zones =
             self.0.iter().flat_map(|it| ZONES.map(|z| (format!("{it}-{z}"), it.to_string())));

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use dynkv_client::ClusterFile;
+use dynkv_client::{Client, ClusterFile};
 use dynkv_net::certs::hosts_of;
 use dynkv_tests::{
     process::{Process, command, run},
@@ -46,8 +46,14 @@ fn new_ca_and_new_certificates_need_no_restart() {
     assert_eq!((expiry("certificate_expires"), expiry("ca_expires")), (Some(729), Some(3649)));
     let boots: Vec<Value> = (0..3).map(|node| node_status(&fleet, node)["boot"].clone()).collect();
     fleet.run(&["cert", "ca", "--cluster", "fleet", "--dir", &fleet.text("ca2")]).ok();
+    // The holder of a leaked key renews nothing, and keeps its connections open.
+    let thief_runtime = runtime();
+    let first = ClusterFile::load(&first_file).unwrap();
+    let thief = thief_runtime.block_on(Client::connect(&first)).unwrap();
+    let thief_reads = || thief_runtime.block_on(async { thief.get("b", "k").await }).is_ok();
     let rounds = [("ca", Some("ca2")), ("ca2", Some("ca")), ("ca2", None)];
     for ((ca, also_trust), days) in rounds.into_iter().zip([800, 900, 1000]) {
+        assert!(thief_reads());
         renew(&fleet, "ops", days, ca, also_trust);
         for node in 0..3 {
             renew(&fleet, &format!("n{}", node + 1), days, ca, also_trust);
@@ -67,6 +73,7 @@ fn new_ca_and_new_certificates_need_no_restart() {
         assert_eq!(&node_status(&fleet, node)["boot"], boot, "no node was restarted");
     }
     // The old authority is no longer accepted.
+    assert!(!thief_reads());
     let mut command = dynkv_tests::process::command(DYN, fleet.dir.path());
     let refused = run(command.args(["get", "b/k", "--cluster"]).arg(first_file));
     refused.fails(6, "not issued by this cluster's CA");
@@ -138,6 +145,13 @@ fn revocations_lock_no_admin_out_and_are_logged() {
     let mut fleet = Fleet::start();
     let revoke = |args: &[&str]| fleet.run(&[&["cert", "revoke"], args].concat());
     revoke(&["n1"]).fails(2, "--node n1");
+    fleet.run(&["cert", "token", "till", "--role", "reader", "--ca", &fleet.text("ca")]).ok();
+    let misspelled = revoke(&["til"]);
+    assert!(
+        misspelled.code == Some(5) && misspelled.stderr.contains("misspelled"),
+        "{misspelled:?}"
+    );
+    revoke(&["till"]).ok();
     revoke(&["--node", "n1"]).fails(3, "node n1 runs with");
     revoke(&["--file", &fleet.text("ca/ca.pem")]).fails(2, "has no credential");
     revoke(&["--file", &fleet.text("admin.toml")]).fails(3, "this command uses");

@@ -172,6 +172,7 @@ impl Init {
         if !joins {
             let name = PeerName::client(ca.cluster(), "ops", Role::Admin)?;
             let issued = ca.issue(&name, Validity::days(2 * 365))?;
+            crate::issued::note(&name);
             let file = ClusterFile {
                 founding: None,
                 cluster: self.name.clone(),

@@ -68,7 +68,7 @@ impl Read<'_> {
         let errors = self.errors.iter().cloned();
         let why = Vec::from_iter(errors.chain(unable).chain(unreachable).chain(sealed));
         let message = format!(
-            "only {} of the {needed} home replicas that must agree to a conditional write did ({}): nothing was written; see `dyn status`",
+            "a conditional write needs {needed} home replicas, but got {} ({}): nothing was written; see `dyn status`",
             self.promisers().len(),
             why.join("; ")
         );
