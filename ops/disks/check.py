@@ -20,10 +20,11 @@ from deletes import CELLS
 from disk import run
 from machines import Machines
 from nodes import ROOT
+from rewrites import REWRITES
 from scenes import SCENES
 
 #: These scenes take minutes, so they run on the first file system only.
-DELETES = {cell.name: cell for cell in CELLS}
+FULL_DISKS = {scene.name: scene for scene in (*CELLS, *REWRITES)}
 KINDS = ("ext4", "xfs")
 PROGRAMS = ("cc", "fstrim", "ip", "setpriv", "unshare")
 CANNOT_RUN = 77
@@ -49,7 +50,7 @@ def play(name: str, kind: str, is_short: bool, top: Path) -> bool:
     dyn = Path(os.environ.get("DYN", TARGET / "optimised/dyn"))
     with closing(Machines(dyn, folder, kind)) as it:
         try:
-            done = (DELETES.get(name) or SCENES[name])(it, is_short)
+            done = (FULL_DISKS.get(name) or SCENES[name])(it, is_short)
         except RuntimeError as error:
             print(f"FAILED: {name} on {kind}: {error}")
             for log in sorted(folder.glob("*.log")):
@@ -61,7 +62,7 @@ def play(name: str, kind: str, is_short: bool, top: Path) -> bool:
 
 def main() -> int:
     """Starts itself again as the first process of new namespaces, and runs the scenes there."""
-    known = [*SCENES, *DELETES]
+    known = [*SCENES, *FULL_DISKS]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("scenes", nargs="*", help=f"default: {' '.join(known)}")
     parser.add_argument("--fs", choices=KINDS, action="append", help="default: both")

@@ -18,11 +18,12 @@ mod filler;
 mod fjall;
 mod memory;
 mod problem;
+mod room;
 #[cfg(test)]
 mod suite;
+mod transaction;
 
 use std::{
-    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -40,6 +41,8 @@ pub use fjall::{FjallOptions, FjallStorage, Remains};
 pub use memory::MemoryStorage;
 use problem::mebibytes;
 pub use problem::{DiskProblem, Purpose, explain};
+pub use room::COMMIT_BYTES_MAX;
+pub use transaction::{Committed, Overlay, Transaction};
 
 /// The length of the longest key. The shortest key has one byte.
 pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
@@ -108,6 +111,9 @@ pub enum StorageError {
         /// Length of the queue.
         queued: usize,
     },
+    /// The operation has written [`COMMIT_BYTES_MAX`] already. Leave the value to another one.
+    #[error("one commit cannot hold more values: write the others afterwards")]
+    CommitFull,
     /// The store refuses writes at the moment. Nothing was written.
     #[error(transparent)]
     Refused(#[from] DiskProblem),
@@ -214,6 +220,14 @@ pub trait Storage: Send + Sync + 'static {
     /// # Errors
     /// [`StorageError::Failed`], [`StorageError::Damaged`].
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
+
+    /// The length of the committed value of `key`. A store may know it without reading the value.
+    ///
+    /// # Errors
+    /// As [`get`](Storage::get).
+    fn value_length(&self, space: Space, key: &[u8]) -> Result<Option<u64>, StorageError> {
+        Ok(self.get(space, key)?.map(|value| value.len() as u64))
+    }
 
     /// Whether the data ends with the process.
     fn is_in_memory(&self) -> bool {
@@ -343,8 +357,8 @@ pub trait Storage: Send + Sync + 'static {
         JournalStats::default()
     }
 
-    /// Checks that a write that adds a value leaves enough free space. Deletes and the node's own
-    /// bookkeeping need no check: they may use all of it.
+    /// Checks that the free space allows new values for this purpose. Whether the bytes of a write
+    /// fit is up to [`Transaction::try_put`].
     ///
     /// # Errors
     /// [`DiskProblem::NearlyFull`].
@@ -428,102 +442,6 @@ impl Frozen {
             let _ = released.recv_timeout(limit);
         }
         is_over.store(true, Ordering::SeqCst);
-    }
-}
-
-/// Read access to committed data. A storage implementation passes it to [`Transaction::new`].
-pub trait Committed {
-    /// The committed value of `key`.
-    ///
-    /// # Errors
-    /// As [`Storage::get`].
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
-
-    /// The length of the committed value of `key`. A store may know it without reading the value.
-    ///
-    /// # Errors
-    /// As [`Storage::get`].
-    fn value_length(&self, space: Space, key: &[u8]) -> Result<Option<u64>, StorageError> {
-        Ok(self.get(space, key)?.map(|value| value.len() as u64))
-    }
-}
-
-/// The committed data with the writes of the open batch on top.
-pub struct Transaction<'a> {
-    committed: &'a dyn Committed,
-    overlay: &'a mut Overlay,
-    undo: Vec<Undo>,
-    refusal: Option<StorageError>,
-}
-
-/// A written key, and the entry that the overlay had for it before.
-type Undo = ((Space, Bytes), Option<Option<Bytes>>);
-
-/// Writes that are to be committed as one atomic batch; `None` deletes.
-pub type Overlay = BTreeMap<(Space, Bytes), Option<Bytes>>;
-
-impl<'a> Transaction<'a> {
-    /// Creates a transaction that reads `overlay` first, then `committed`, and writes to `overlay`.
-    #[inline]
-    pub fn new(committed: &'a dyn Committed, overlay: &'a mut Overlay) -> Transaction<'a> {
-        Transaction { committed, overlay, undo: Vec::new(), refusal: None }
-    }
-
-    /// Runs one operation. An invalid length undoes all its writes, because operations are atomic.
-    pub(crate) fn run(mut self, apply: Apply) -> Done {
-        let done = apply(&mut self);
-        let Some(refusal) = self.refusal else { return done };
-        for (key, before) in self.undo.into_iter().rev() {
-            match before {
-                Some(entry) => self.overlay.insert(key, entry),
-                None => self.overlay.remove(&key),
-            };
-        }
-        Box::new(move |_| done(Err(refusal)))
-    }
-
-    fn write(&mut self, space: Space, key: Bytes, value: Option<Bytes>) {
-        let (key_bytes, value_bytes) = (key.len(), value.as_ref().map_or(0, Bytes::len));
-        if !(1..=KEY_BYTES_MAX).contains(&key_bytes) || value_bytes > VALUE_BYTES_MAX {
-            self.refusal.get_or_insert(StorageError::InvalidLength { key_bytes, value_bytes });
-        }
-        let before = self.overlay.insert((space, key.clone()), value);
-        self.undo.push(((space, key), before));
-    }
-
-    /// The value of `key`, including writes of earlier operations in the open batch.
-    ///
-    /// # Errors
-    /// As [`Storage::get`].
-    #[inline]
-    pub fn get(&self, space: Space, key: &Bytes) -> Result<Option<Bytes>, StorageError> {
-        match self.overlay.get(&(space, key.clone())) {
-            Some(written) => Ok(written.clone()),
-            None => self.committed.get(space, key),
-        }
-    }
-
-    /// The length of the value that [`get`](Transaction::get) would return. It may cost less.
-    ///
-    /// # Errors
-    /// As [`Storage::get`].
-    pub fn value_length(&self, space: Space, key: &Bytes) -> Result<Option<u64>, StorageError> {
-        match self.overlay.get(&(space, key.clone())) {
-            Some(written) => Ok(written.as_ref().map(|value| value.len() as u64)),
-            None => self.committed.value_length(space, key),
-        }
-    }
-
-    /// Sets the value of `key`. [`Storage::submit`] has the limits.
-    #[inline]
-    pub fn put(&mut self, space: Space, key: Bytes, value: Bytes) {
-        self.write(space, key, Some(value));
-    }
-
-    /// Deletes `key`.
-    #[inline]
-    pub fn delete(&mut self, space: Space, key: Bytes) {
-        self.write(space, key, None);
     }
 }
 

@@ -105,7 +105,7 @@ impl Storage for MemoryStorage {
         let done = {
             let mut data = self.open_data()?;
             let mut overlay = Overlay::new();
-            let done = Transaction::new(&*data, &mut overlay).run(apply);
+            let (done, _) = Transaction::new(&*data, &mut overlay).run(apply);
             for ((space, key), value) in overlay {
                 let is_record = u64::from(space == Space::Records);
                 if let Some(old) = data.map.remove(&(space, key.clone())) {

@@ -73,7 +73,7 @@ impl DiskProblem {
 pub enum Purpose {
     /// A new value of a client, or a hint for one.
     NewValue,
-    /// A value that other replicas have and this one lacks. It may use half of the reserve.
+    /// A value that other replicas have and this one lacks. It may use a part of the reserve.
     Repair,
 }
 

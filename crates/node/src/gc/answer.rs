@@ -1,6 +1,6 @@
 //! A member's part in a garbage collection round.
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
 use dynkv_proto::{
     Digest, Failure, FailureCode, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply, GcDecide, GcDrop,
@@ -8,7 +8,6 @@ use dynkv_proto::{
 };
 use dynkv_ring::NodeId;
 use dynkv_state::JoinStep;
-use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use crate::{
@@ -223,56 +222,82 @@ pub(crate) async fn decide(
     .await
 }
 
-/// Answers phase 3 of a batch, one piece of keys after the other, so that writes of clients pass.
-pub(crate) async fn drop_all(
-    core: &Core,
-    rounds: Vec<GcDrop>,
-    cutoff_ms: u64,
-) -> Result<GcDropReply, Refusal> {
-    check_size(rounds.len(), rounds.iter().map(|round| round.keys.len()).sum())?;
-    let (mut rounds, mut outcomes) = (rounds.into_iter(), Vec::new());
-    while rounds.len() > 0 {
-        let (mut piece, mut keys) = (Vec::new(), 0);
-        while keys < core.background.piece(KEYS_MAX)
-            && let Some(round) = rounds.next()
-        {
-            keys += round.keys.len();
-            piece.push(drop_garbage(core, round, cutoff_ms));
-        }
-        outcomes.extend(join_all(piece).await);
-    }
-    let dropped = outcomes.into_iter().map(|outcome| outcome.map(|reply| reply.dropped));
-    Ok(GcDropReply { dropped: dropped.sum::<Result<u32, Refusal>>()? })
+/// A decided round, with the keys whose garbage is yet to be removed.
+struct Decided {
+    partition: u32,
+    round: Round,
+    keys: VecDeque<Candidate>,
 }
 
-/// Answers phase 3 of one round: removes the garbage. Without keys, it ends an abandoned round.
-pub(crate) async fn drop_garbage(
+/// The progress of phase 3 in a batch.
+struct Removal {
+    rounds: VecDeque<Decided>,
+    cutoff_ms: u64,
+    dropped: u32,
+    /// The refusal of one round does not stop the others.
+    refusal: Option<Refusal>,
+}
+
+/// Answers phase 3 of a batch: removes the garbage, one piece after the other, so that writes of
+/// clients pass. A round without keys was abandoned, and only ends.
+pub(crate) async fn drop_all(
     core: &Core,
-    request: GcDrop,
+    requests: Vec<GcDrop>,
     cutoff_ms: u64,
 ) -> Result<GcDropReply, Refusal> {
-    let keys = candidates(core, request.partition, request.keys)?;
-    let (partition, round) = (request.partition, request.round);
-    if keys.is_empty() {
-        core.partitions.end_round(partition, round);
-        return Ok(GcDropReply { dropped: 0 });
+    check_size(requests.len(), requests.iter().map(|round| round.keys.len()).sum())?;
+    let mut removal = Removal { rounds: VecDeque::new(), cutoff_ms, dropped: 0, refusal: None };
+    for GcDrop { partition, round, keys, .. } in requests {
+        let keys = VecDeque::from(candidates(core, partition, keys)?);
+        if keys.is_empty() {
+            core.partitions.end_round(partition, round);
+        } else {
+            removal.rounds.push_back(Decided { partition, round, keys });
+        }
     }
+    while !removal.rounds.is_empty() {
+        removal = drop_piece(core, removal).await?;
+    }
+    removal.refusal.map_or(Ok(GcDropReply { dropped: removal.dropped }), Err)
+}
+
+/// Goes on with `removal` for one transaction, until that has enough keys or its commit is full.
+async fn drop_piece(core: &Core, mut removal: Removal) -> Result<Removal, StorageError> {
     let (sender, answered) = oneshot::channel();
     let replica = core.replica.clone();
+    let mut keys_left = core.background.piece(KEYS_MAX);
     let apply: Apply = Box::new(move |tx| {
-        let dropped = replica.drop_within(tx, partition, round, cutoff_ms, &keys);
+        let mut changes = Vec::new();
+        let mut ended = Vec::new();
+        while keys_left > 0
+            && let Some(mut decided) = removal.rounds.pop_front()
+        {
+            keys_left = keys_left.saturating_sub(decided.keys.len());
+            match replica.drop_within(tx, &mut decided, removal.cutoff_ms) {
+                Ok(of_round) => changes.push(of_round),
+                Err(refusal) => {
+                    removal.refusal = Some(refusal);
+                    continue;
+                }
+            }
+            if !decided.keys.is_empty() {
+                removal.rounds.push_front(decided);
+                break;
+            }
+            ended.push(decided);
+        }
         Box::new(move |outcome: Result<(), StorageError>| {
-            let answer = dropped.and_then(|changes| {
-                outcome?;
-                replica.partitions.end_round(partition, round);
-                Ok(GcDropReply { dropped: changes.committed(&replica) })
-            });
-            drop(sender.send(answer));
+            if outcome.is_ok() {
+                ended.iter().for_each(|it| replica.partitions.end_round(it.partition, it.round));
+                removal.dropped +=
+                    changes.into_iter().map(|it| it.committed(&replica)).sum::<u32>();
+            }
+            drop(sender.send(outcome.map(|()| removal)));
         }) as Done
     });
     // If a crash undoes the removal, a later round repeats it.
     core.replica.storage.submit(Durability::Memory, apply)?;
-    answered.await.unwrap_or(Err(Refusal::Storage(StorageError::Closed)))
+    answered.await.unwrap_or(Err(StorageError::Closed))
 }
 
 fn candidates(core: &Core, partition: u32, keys: Vec<GcKey>) -> Result<Vec<Candidate>, Refusal> {
@@ -342,14 +367,14 @@ impl Replica {
         })
     }
 
+    /// Removes the garbage of a round. Leaves the keys in `decided` that need another commit.
     fn drop_within(
         &self,
         tx: &mut Transaction<'_>,
-        partition: u32,
-        round: Round,
+        decided: &mut Decided,
         cutoff_ms: u64,
-        keys: &[Candidate],
     ) -> Result<Changes, Refusal> {
+        let Decided { partition, round, ref mut keys } = *decided;
         let (may_drop, marks) = self
             .partitions
             .look(partition, |it| (it.rules.may_drop(round), it.rules.durable_marks()));
@@ -361,16 +386,20 @@ impl Replica {
         // The ids of later changes are still accepted, so they must not be forgotten.
         let mut changes =
             Changes { cutoff_ms: cutoff_ms.min(round.floor_ms()), ..Changes::default() };
-        for candidate in keys {
+        self.forget_copy_at(tx, partition, keys.iter().map(|key| &key.at.record));
+        while let Some(candidate) = keys.front() {
             let record = self.drop_record(tx, candidate, &mut changes);
             let hints =
                 targets.iter().map(|target| self.drop_hint(tx, candidate, *target, &mut changes));
-            // A copy that cannot be read stays, and does not keep the others from being removed.
-            if let Some(error) = [record].into_iter().chain(hints).find_map(Result::err) {
-                tracing::debug!(%error, "garbage was not removed");
+            match [record].into_iter().chain(hints).find_map(Result::err) {
+                Some(StorageError::CommitFull) => break,
+                // A copy that cannot be read, or for which the disk has no room, stays for a later
+                // round. It does not keep the other keys from being removed.
+                Some(error) => tracing::debug!(%error, "garbage was not removed"),
+                None => {}
             }
+            keys.pop_front();
         }
-        self.forget_copy_at(tx, partition, keys.iter().map(|key| &key.at.record));
         Ok(changes)
     }
 
@@ -390,8 +419,8 @@ impl Replica {
         };
         let held = record.digest()?;
         if let Some(joined) = with_step(&record, *digest) {
-            changes.compacted += 1;
             changes.records.push(self.records.put(tx, at, Some(held), &joined)?);
+            changes.compacted += 1;
             return Ok(());
         }
         // Only the state that all members have agreed on is dropped.
@@ -402,8 +431,8 @@ impl Replica {
         let change = match record_without_garbage(&record, changes.cutoff_ms)? {
             Some((left, _)) if left.state == record.state => return Ok(()),
             Some((left, state)) => {
-                changes.compacted += 1;
-                self.records.put(tx, at, Some(held), &NewRecord::new(left, &state, Some(weight)))?
+                let left = NewRecord::new(left, &state, Some(weight));
+                self.records.put(tx, at, Some(held), &left).inspect(|_| changes.compacted += 1)?
             }
             None => {
                 changes.tombstones += 1;
@@ -448,8 +477,9 @@ impl Replica {
         }
         let delta = match record_without_garbage(&hint.record, changes.cutoff_ms)? {
             Some((left, _)) => {
+                let shortened = self.hints.shorten(tx, &at.record, target, &hint, left)?;
                 changes.compacted += 1;
-                self.hints.shorten(tx, &at.record, target, &hint, left)
+                shortened
             }
             None => {
                 changes.tombstones += 1;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynkv_proto::Conflict;
+use dynkv_proto::{Conflict, Version};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -85,8 +85,8 @@ impl Replica {
         written.await.unwrap_or(Err(StorageError::Closed.into()))
     }
 
-    /// A lack of `space` refuses only a state that adds something. Otherwise the hints for values
-    /// that a full store has got by a repair would wait for ever.
+    /// A lack of `space` refuses only a state that adds a value. So touches and removals go on, and
+    /// the hints for values that a full store has got by a repair do not wait for ever.
     pub(super) fn merge_within(
         &self,
         tx: &mut Transaction<'_>,
@@ -98,18 +98,20 @@ impl Replica {
         self.check_partition_held(&at.record)?;
         self.check_marks(&at.record, &incoming)?;
         if let Some(replaced) = &incoming.replaced
+            && space.is_ok()
             && let Some(new) = self.in_place_of(tx, at, replaced, &incoming)
         {
-            space?;
             return Ok(Some(self.records.put(tx, at, Some(replaced.digest), &new)?));
         }
         let before = tx.get(Space::Records, &at.record)?.map(Record::decode).transpose()?;
+        if space.is_err() && adds_value(before.as_ref(), &incoming)? {
+            space?;
+        }
         let state_before = before.as_ref().map(|record| record.state.clone());
         let Some(new) = self.merged(&at.record, before, incoming, conflict)? else {
             self.metrics.replica_writes_unchanged.inc();
             return Ok(None);
         };
-        space?;
         let old = state_before.as_ref().map(digest).transpose()?;
         Ok(Some(self.records.put(tx, at, old, &new)?))
     }
@@ -198,4 +200,13 @@ impl Replica {
             replaced,
         )))
     }
+}
+
+/// Whether `incoming` has a value that the record has never seen.
+fn adds_value(before: Option<&Record>, incoming: &Incoming) -> Result<bool, StorageError> {
+    let known = before.map(Record::decode_state).transpose()?.unwrap_or_default();
+    let is_new = |(dot, version): (_, &Version)| {
+        !version.tombstone && !version.is_setting() && !known.context().contains(dot)
+    };
+    Ok(incoming.state.siblings().iter().any(is_new))
 }

@@ -127,7 +127,8 @@ impl Records {
     /// Writes a record and its index entry, in place of a record with the digest `old`.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] if the state cannot be decoded. Nothing is written then.
+    /// [`StorageError::Damaged`] if the state cannot be decoded, and as [`Transaction::try_put`].
+    /// Nothing is written then.
     pub(crate) fn put(
         self: &Arc<Self>,
         tx: &mut Transaction<'_>,
@@ -136,13 +137,13 @@ impl Records {
         new: &NewRecord,
     ) -> Result<RecordChange, StorageError> {
         let summary = RecordSummary { digest: new.record.digest()?, garbage: new.garbage };
+        tx.try_put(Space::Records, at.record.clone(), new.record.encode())?;
         // The tree still counts a record that the disk has lost. The sizes may, too.
         let lost = if old.is_none() { self.trees.indexed(tx, at).ok().flatten() } else { None };
         let change = self.put_digest(tx, at, old.or(lost), summary);
         if new.garbage.leaves_nothing || old.is_none() && new.garbage.last_cutoff_ms > 0 {
             self.doomed.fetch_add(1, Ordering::Relaxed);
         }
-        tx.put(Space::Records, at.record.clone(), new.record.encode());
         self.sizes.change(
             &at.record,
             new.replaced.as_ref().filter(|_| lost.is_none()),
@@ -179,15 +180,17 @@ impl Records {
         at: &RecordAt,
         new: Option<&NewRecord>,
         summary: RecordSummary,
-    ) -> RecordChange {
+    ) -> Result<RecordChange, StorageError> {
+        if let Some(new) = new {
+            tx.try_put(Space::Records, at.record.clone(), new.record.encode())?;
+        }
         let mut change = self.begin(tx, &at.record, None);
         change.is_visible = false;
         if let Some(new) = new {
-            tx.put(Space::Records, at.record.clone(), new.record.encode());
             self.sizes.change(&at.record, new.replaced.as_ref(), &new.weight);
         }
         self.put_entry(tx, place_of(at), at, summary);
-        change
+        Ok(change)
     }
 
     /// Removes a record with the digest `old`, and its index entry. `weight` is that of its state,

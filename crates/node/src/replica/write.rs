@@ -57,6 +57,8 @@ pub(crate) struct ToWrite {
     pub(crate) early_for: Option<AttemptTimes>,
     /// The states on which the write of a fallback depends. Its hints may lack them by now.
     pub(crate) bases: Vec<Arc<Incoming>>,
+    /// The longest stored state for which the coordinator has set memory aside.
+    pub(crate) state_bytes_max: usize,
 }
 
 impl ToWrite {
@@ -72,6 +74,7 @@ impl ToWrite {
             wall_ms: 0,
             early_for: None,
             bases: Vec::new(),
+            state_bytes_max: usize::MAX,
         }
     }
 
@@ -195,6 +198,10 @@ impl Replica {
         let stamp = stamp.ok_or(WriteError::NotHeld { partition })?;
         let conflict = request.facts.conflict;
         let mut found = self.find(tx, &at.record, place, conflict)?;
+        let found_bytes = found.record.as_ref().map_or(0, |record| record.state.len());
+        if found_bytes > request.state_bytes_max {
+            return Err(WriteError::Large(found_bytes));
+        }
         debug_assert!(request.bases.is_empty() || *place != Place::Home);
         for basis in &request.bases {
             self.check_marks(&at.record, basis).map_err(HintError::from)?;

@@ -32,6 +32,9 @@ pub(crate) enum WriteError {
     /// The coordinator asks other replicas for a repetition, and tries again.
     #[error("this node has a write from after a possible repetition: try again")]
     MayBeLate(AttemptTimes, HybridTime),
+    /// The coordinator waits for the memory, and tries again.
+    #[error("the key has {0} bytes, for which this node has no memory now: try again")]
+    Large(usize),
     #[error("this node does not hold partition {partition} any more")]
     NotHeld { partition: u32 },
     #[error("this node keeps hints for the home replicas of this key: {0}")]
@@ -104,9 +107,9 @@ impl WriteError {
             WriteError::Quota { .. } => FailureCode::Quota,
             WriteError::Superseded => FailureCode::NoAnswer,
             WriteError::NotHeld { .. } => FailureCode::NotHome,
-            WriteError::Hint(_) | WriteError::Storage(StorageError::Busy { .. }) => {
-                FailureCode::Overloaded
-            }
+            WriteError::Large(_)
+            | WriteError::Hint(_)
+            | WriteError::Storage(StorageError::Busy { .. }) => FailureCode::Overloaded,
             WriteError::Storage(_) => FailureCode::Storage,
         }
     }

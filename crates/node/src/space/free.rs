@@ -307,7 +307,7 @@ fn free_record(
     let record = (freed > 0).then(|| Record { state: state.encode(), ..record });
     let new = record.map(|record| NewRecord::new(record, &state, replaced));
     let summary = RecordSummary { digest, garbage: garbage_in(&state) };
-    changes.push(replica.records.put_hollow(tx, at, new.as_ref(), summary));
+    changes.push(replica.records.put_hollow(tx, at, new.as_ref(), summary)?);
     Ok(freed)
 }
 
@@ -325,7 +325,7 @@ fn free_hint(
     let freed = state.free_expired(cutoff_ms);
     if freed > 0 {
         let record = Record { state: state.encode(), local_actor: hint.record.local_actor };
-        changes.push(hints.shorten(tx, record_key, target, &hint, record));
+        changes.push(hints.shorten(tx, record_key, target, &hint, record)?);
     }
     hints.expiring.note(QueueRange::of(target, hint.sequence), state.first_freeable_ms());
     Ok(freed)

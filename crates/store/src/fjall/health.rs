@@ -18,6 +18,7 @@ use crate::{
         reserve::{Needs, Reserve},
     },
     problem::explain,
+    room::Room,
 };
 
 const LOG_TARGET: &str = "dynkv_node::storage::fjall::health";
@@ -28,6 +29,9 @@ const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The longest time for which a commit is [held back](Health::holding_writes).
 const HELD_MAX: Duration = Duration::from_secs(1);
+
+/// The bytes of a commit go to the journal, and later to a table.
+const COPIES: u64 = 2;
 
 /// Written and synced to find out whether a disk accepts writes.
 const TEST_BYTES: usize = 64 * 1024;
@@ -148,9 +152,30 @@ impl Health {
         Err(DiskProblem::NearlyFull { free_bytes, reserve_bytes: reserve.for_new_values() })
     }
 
+    /// The bytes that the next commit may write.
+    pub(super) fn room(&self) -> Room {
+        let free_bytes = self.free_bytes();
+        let reserve = self.reserve();
+        let beyond = |kept_bytes| free_bytes.saturating_sub(kept_bytes) / COPIES;
+        Room {
+            any_bytes: beyond(reserve.for_repairs()),
+            freeing_bytes: beyond(reserve.for_memtables()),
+            refusal: DiskProblem::NearlyFull {
+                free_bytes,
+                reserve_bytes: reserve.for_new_values(),
+            },
+        }
+    }
+
     /// Whether new values are refused.
     pub(super) fn is_full(&self) -> bool {
         self.check_space(Purpose::NewValue).is_err()
+    }
+
+    /// Whether writes that free no space have half of their room left.
+    pub(super) fn has_room_for_rewrites(&self) -> bool {
+        let reserve = self.reserve();
+        self.free_bytes() >= reserve.for_repairs() + reserve.for_deletes() / 4
     }
 
     /// The margin is as large as the base of the reserve.
@@ -183,8 +208,7 @@ impl Health {
     /// Counts a commit until the next measurement. A fast writer could use up a small reserve in
     /// that time.
     pub(super) fn note_commit(&self, bytes: u64) {
-        // The bytes go to the journal, and later to a table.
-        let less = |free: u64| (free < u64::MAX).then(|| free.saturating_sub(2 * bytes));
+        let less = |free: u64| (free < u64::MAX).then(|| free.saturating_sub(COPIES * bytes));
         let _ = self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 
@@ -288,12 +312,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repairs_may_use_half_of_the_reserve() {
+    fn repairs_may_use_half_of_the_room_for_deletes() {
         let health = Health::new();
         assert_eq!(health.problem(), None, "nothing is measured yet");
         let needs = Needs { journal_bytes: u64::MAX, ..Needs::default() };
         *health.reserve.lock() = Reserve::new(1000 << 20, &needs);
-        for (free, new_value, repair) in [(100, true, true), (99, false, true), (49, false, false)]
+        for (free, new_value, repair) in [(100, true, true), (69, false, true), (68, false, false)]
         {
             health.free_bytes.store(free << 20, Ordering::Relaxed);
             assert_eq!(health.check_space(Purpose::NewValue).is_ok(), new_value);

@@ -360,6 +360,10 @@ impl Storage for FjallStorage {
         read.inspect_err(|error| self.note_failed_read(space, error))
     }
 
+    fn value_length(&self, space: Space, key: &[u8]) -> Result<Option<u64>, StorageError> {
+        self.with_engine(|engine| engine.value_length(space, key))
+    }
+
     fn reads_may_wait(&self) -> bool {
         let merges = |engine: &Engine| Ok(engine.database.active_compactions() > 0);
         self.outlook.is_bad() || self.with_engine(merges).unwrap_or_default()

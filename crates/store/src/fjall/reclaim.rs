@@ -200,8 +200,11 @@ impl Store {
             return false;
         }
         let live = self.live.get();
-        // Deletes must not use up their room before the sweep begins.
-        let worth = DEAD_BYTES_MIN_IF_FULL.max(live / 100).min(health.reserve().for_deletes() / 4);
+        // Deletes must not use up their room before the sweep begins. Other writes have only half
+        // of it, and when they are refused, they must have replaced enough for a sweep.
+        let part = if health.has_room_for_rewrites() { 4 } else { 16 };
+        let worth =
+            DEAD_BYTES_MIN_IF_FULL.max(live / 100).min(health.reserve().for_deletes() / part);
         let swept = *self.swept_bytes.lock();
         // Only the sizes show what was replaced before the start.
         let dead = self.file_bytes().saturating_sub(live);

@@ -63,6 +63,8 @@ pub(super) struct Needs {
 /// Amounts of free space, from the smallest to the largest. All are 0 before the first measurement.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Reserve {
+    /// Not even a delete may use these bytes, because the next flush would fail.
+    unflushed_bytes: u64,
     /// No merge may use these bytes.
     last_bytes: u64,
     /// A sweep needs these, so deletes slow down before they reach them.
@@ -85,6 +87,7 @@ impl Reserve {
         let least = sweep + base_bytes / DELETES_PART;
         let journal = if disk_bytes < JOURNAL_DISK_BYTES_MIN { 0 } else { ONE_JOURNAL_BYTES };
         Reserve {
+            unflushed_bytes: needs.unflushed_bytes,
             last_bytes: needs.unflushed_bytes + last,
             sweep_bytes: needs.unflushed_bytes + sweep,
             bytes: needs.unflushed_bytes
@@ -107,9 +110,14 @@ impl Reserve {
         self.bytes + self.journal_bytes
     }
 
-    /// The free space that repairs must leave.
+    /// The free space that repairs must leave, and all other writes that free none.
     pub(super) fn for_repairs(&self) -> u64 {
-        (self.for_new_values() / 2).max(self.sweep_bytes + self.journal_bytes)
+        self.for_new_values() - self.for_deletes() / 2
+    }
+
+    /// The free space that every write must leave.
+    pub(super) fn for_memtables(&self) -> u64 {
+        self.unflushed_bytes
     }
 
     /// How much deletes may write on a full disk, before they reach the room of a sweep.

@@ -216,3 +216,44 @@ async fn merge_of_flushes_runs_on_a_full_disk() {
     leave_free(&levels, levels.input_bytes(Space::Records, 0) + MIB);
     eventually(|| (records.l0_table_count() == 0).then_some(()));
 }
+
+/// Tries to write `count` values of `bytes` in one operation. Returns the first refusal.
+async fn try_puts(storage: &FjallStorage, count: u32, bytes: usize) -> Result<(), StorageError> {
+    let (sender, outcome) = oneshot::channel();
+    let value = Bytes::from(vec![7; bytes]);
+    let apply: Apply = Box::new(move |tx| {
+        let put = |key: u32| tx.try_put(Space::Records, key.to_string().into(), value.clone());
+        let tried = (0..count).try_for_each(put);
+        Box::new(move |committed| drop(sender.send(committed.and(tried))))
+    });
+    storage.submit(Durability::Disk, apply)?;
+    outcome.await.unwrap()
+}
+
+#[tokio::test]
+async fn full_disk_takes_only_writes_that_free_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open_with(dir.path(), 32 * MIB);
+    let levels = storage.levels.upgrade().unwrap();
+    add_table(&storage, 0..100, 100_000).await;
+    leave_free(&levels, MIB);
+    let is_refused = |outcome| matches!(outcome, Err(StorageError::Refused(_)));
+    assert!(is_refused(try_puts(&storage, 1, 100_000).await), "a rewrite");
+    assert!(is_refused(try_puts(&storage, 1, 99_000).await), "a shorter context");
+    assert_eq!(try_puts(&storage, 1, 40_000).await, Ok(()), "one of two siblings is gone");
+    assert_eq!(try_puts(&storage, 2, 200).await, Ok(()), "tombstones");
+    leave_free(&levels, 0);
+    assert!(is_refused(try_puts(&storage, 1, 200).await), "nothing fits");
+    leave_free(&levels, 100 * MIB);
+    assert_eq!(try_puts(&storage, 1, 100_000).await, Ok(()));
+    assert_eq!(storage.problem(), None);
+}
+
+#[tokio::test]
+async fn operation_fills_at_most_one_commit() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open_with(dir.path(), 32 * MIB);
+    assert_eq!(try_puts(&storage, 1, 5 * MIB as usize).await, Ok(()), "any one value fits");
+    assert_eq!(try_puts(&storage, 100, MIB as usize).await, Err(StorageError::CommitFull));
+    assert_eq!(storage.stats().live_bytes / MIB, crate::COMMIT_BYTES_MAX / MIB);
+}

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::{
-    Apply, DiskProblem, Done, Durability, Frozen, Overlay, Space, StorageError, Transaction,
+    Apply, COMMIT_BYTES_MAX, DiskProblem, Done, Durability, Frozen, Overlay, Space, StorageError,
+    Transaction,
     fjall::{
         engine::Engine,
         flushes::Flushes,
@@ -24,10 +25,11 @@ use crate::{
         reader::Outlook,
         synced::Synced,
     },
+    room::Room,
 };
 
-/// Limit for the operations of one batch: bounds the overlay, and the time until the first
-/// operation is acknowledged.
+/// Limit for the operations of one batch. With [`COMMIT_BYTES_MAX`] it bounds the overlay, and the
+/// time until the first operation is acknowledged.
 const BATCH_MAX: usize = 1024;
 
 /// Writes acknowledged from memory reach the disk at most this much later.
@@ -153,6 +155,8 @@ struct Batch<'a> {
     open: Option<Open<'a>>,
     /// Committed, and waiting for the sync.
     on_disk: Vec<Done>,
+    /// The bytes that all its operations have written.
+    bytes: u64,
     /// How long the sync of the committed operations may wait. `None` if nothing was committed.
     sync_after: Option<Duration>,
     /// Whether nothing more may be added, because the store is to be closed or frozen.
@@ -164,6 +168,7 @@ struct Batch<'a> {
 struct Open<'a> {
     overlay: Overlay,
     read: Lengths<'a>,
+    room: Room,
     in_memory: Vec<Done>,
     on_disk: Vec<Done>,
     sync_after: Duration,
@@ -172,7 +177,7 @@ struct Open<'a> {
 impl<'a> Batch<'a> {
     fn new(writer: &'a Writer<'a>) -> Batch<'a> {
         let on_disk = Vec::new();
-        Batch { writer, open: None, on_disk, sync_after: None, ends: false, freeze: None }
+        Batch { writer, open: None, on_disk, bytes: 0, sync_after: None, ends: false, freeze: None }
     }
 
     /// The number of operations that have run and are not acknowledged.
@@ -182,7 +187,7 @@ impl<'a> Batch<'a> {
     }
 
     fn has_room(&self) -> bool {
-        !self.ends && self.waiting() < BATCH_MAX
+        !self.ends && self.waiting() < BATCH_MAX && self.bytes < COMMIT_BYTES_MAX
     }
 
     /// Runs the queued operations. Commits them only if one of them does not wait for the disk: the
@@ -208,11 +213,15 @@ impl<'a> Batch<'a> {
         let open = self.open.get_or_insert_with(|| Open {
             overlay: Overlay::new(),
             read: Lengths::new(self.writer.engine, self.writer.outlook),
+            room: self.writer.health.room(),
             in_memory: Vec::new(),
             on_disk: Vec::new(),
             sync_after: SYNC_LATER_DELAY,
         });
-        let done = Transaction::new(&open.read, &mut open.overlay).run(apply);
+        let (done, bytes) =
+            Transaction::new(&open.read, &mut open.overlay).within(&open.room).run(apply);
+        open.room.take(bytes);
+        self.bytes += bytes;
         if durability != Durability::Later {
             open.sync_after = SYNC_DELAY;
         }

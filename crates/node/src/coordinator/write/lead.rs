@@ -23,9 +23,10 @@ use crate::{
             wait_for_next_members,
         },
         write::{
-            Written, acknowledge,
+            Unwritten, Written, acknowledge,
             catch_up::store_read,
             check::Write,
+            count_record,
             late::check_not_late,
             overloaded,
             replicate::{Claims, LATE_MIN, late_after},
@@ -113,6 +114,7 @@ impl Leader<'_> {
         answer.hold(lock);
         // The write before it may have waited for a move. A ballot for the former replicas is vain.
         follow_members(core, &mut self.context, self.write.key.partition);
+        count_record(core, self.write).await;
         let Some(permit) = write_queue.enter(self.write.bytes, self.context.deadline).await else {
             return answer.failed(&overloaded(core, &self.context));
         };
@@ -302,7 +304,11 @@ impl Leader<'_> {
             if !store_read(core, context, &write.key, merged).await? {
                 return Ok(None);
             }
-            write_locally(core, context, write, earlier.is_uncertain).await.map(Some)
+            match write_locally(core, context, write, earlier.is_uncertain).await {
+                Ok(written) => Ok(Some(written)),
+                Err(Unwritten::Failed(failure)) => Err(failure),
+                Err(Unwritten::Large(_)) => Err(overloaded(core, context)),
+            }
         };
         match (timeout_at(until, written).await, permit.revoke()) {
             (Ok(Ok(Some(written))), PermitState::Used(before)) => Ok(Some((written, before))),

@@ -18,11 +18,13 @@ mod send;
 mod sums;
 pub(super) mod touch;
 
+use std::time::Duration;
+
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use dynkv_state::{Conflict, Refusal};
 use tokio::{
     sync::{SemaphorePermit, oneshot},
-    time::timeout_at,
+    time::{timeout, timeout_at},
 };
 
 use crate::{
@@ -34,6 +36,7 @@ use crate::{
             catch_up::read_first,
             check::Write,
             late::check_not_late,
+            queue::covered_bytes,
             replicate::{Claims, LocalVersion, replicate},
             reply::PendingReply,
             retry::{find_earlier_attempts, refusal},
@@ -43,9 +46,12 @@ use crate::{
     replica::{ToWrite, WriteError, WrittenVersion, record::Place},
     support::{
         metrics::RequestOutcome,
-        storage::{Durability, StorageError},
+        storage::{Durability, Space, StorageError},
     },
 };
+
+/// How long a write waits for the length of its record.
+const LOOKUP_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// Carries out a write, and answers when enough replicas have it.
 pub(super) async fn coordinate(
@@ -59,12 +65,15 @@ pub(super) async fn coordinate(
     context.has_one_life = write.new.changes_one_life();
     // The rare steps are boxed, so that the task of a plain put stays small.
     let written = async {
+        if write.new.first_read().is_some() {
+            Box::pin(count_record(core, write)).await;
+        }
         let Write { key, quorum, new, .. } = write;
         if once::needs_partners(&context, quorum) {
             Box::pin(once::check_partners(core, &context, key)).await?;
         }
         let permit = write_queue.enter(write.bytes, context.deadline).await;
-        let permit = permit.ok_or_else(|| overloaded(core, &context))?;
+        let mut permit = permit.ok_or_else(|| overloaded(core, &context))?;
         let now = core.now();
         // A clock that is ahead must not let this write beat later ones. One that is behind must
         // not shorten the grace period of a tombstone.
@@ -88,13 +97,51 @@ pub(super) async fn coordinate(
         // A node that has just started may have learned the time only during these steps.
         new.facts.now = now.or_else(|| core.now());
         context.trace.add(me, || "hands the new version to its disk".into());
-        Ok((write_locally(core, &mut context, write, applied_before).await?, permit))
+        write.new.state_bytes_max = covered_bytes(write.bytes);
+        loop {
+            match write_locally(core, &mut context, write, applied_before).await {
+                Ok(written) => return Ok((written, permit)),
+                Err(Unwritten::Failed(failure)) => return Err(failure),
+                Err(Unwritten::Large(bytes)) => {
+                    // Writes that kept their permits could wait for each other.
+                    drop(permit);
+                    let larger = write_queue.enter(bytes, context.deadline).await;
+                    permit = larger.ok_or_else(|| overloaded(core, &context))?;
+                    write.new.state_bytes_max = usize::MAX;
+                }
+            }
+        }
     };
     match written.await {
         Ok((written, permit)) => {
             acknowledge(core, context, write, written, answer, permit, || {}).await;
         }
         Err(failure) => answer.failed(&failure),
+    }
+}
+
+/// Lets a write that begins with a read count as its stored record, because the read holds that in
+/// memory. Other writes save this lookup, and learn the length from their transaction.
+async fn count_record(core: &Core, write: &mut Write) {
+    let key = write.key.record.clone();
+    let length =
+        core.replica.read_without_delay(move |it| it.storage.value_length(Space::Records, &key));
+    // The read asks other replicas if this disk is slow or fails.
+    if let Ok(Ok(Some(bytes))) = timeout(LOOKUP_WAIT_MAX, length).await {
+        write.bytes = write.bytes.max(bytes as usize);
+    }
+}
+
+/// Why this node has not written a version.
+enum Unwritten {
+    Failed(Failure),
+    /// The stored state has this length, which is more than the write has counted.
+    Large(usize),
+}
+
+impl From<Failure> for Unwritten {
+    fn from(failure: Failure) -> Unwritten {
+        Unwritten::Failed(failure)
     }
 }
 
@@ -126,7 +173,7 @@ async fn write_locally(
     context: &mut Context,
     Write { key, quorum, new, times, .. }: &mut Write,
     applied_before: bool,
-) -> Result<Written, Failure> {
+) -> Result<Written, Unwritten> {
     let (me, durability) = (core.cluster.me.id, local_durability(quorum));
     // There are at most four rounds, because no write reads twice, or asks twice without a read.
     let error = loop {
@@ -141,13 +188,13 @@ async fn write_locally(
         let version = tokio::select! {
             biased;
             version = timeout_at(context.deadline, pending.version) => version,
-            failure = once::withdraw(core, context, pending.decided) => return Err(failure),
+            failure = once::withdraw(core, context, pending.decided) => return Err(failure.into()),
         };
         let Ok(version) = version else {
             let message = format!(
                 "the disk of node {me} took too long: get the key to see whether it was written"
             );
-            return Err(unknown(&context.view, FailureCode::Timeout, message));
+            return Err(unknown(&context.view, FailureCode::Timeout, message).into());
         };
         match version.unwrap_or_else(|_| Err(StorageError::Closed.into())) {
             Ok(version) => {
@@ -165,6 +212,7 @@ async fn write_locally(
                 new.early_for = None;
                 Box::pin(check_not_late(core, context, new, times, met)).await?;
             }
+            Err(WriteError::Large(bytes)) => return Err(Unwritten::Large(bytes)),
             Err(error) => break error,
         }
     };
@@ -178,9 +226,9 @@ async fn write_locally(
         WriteError::Quota { over, was_applied } if *was_applied || applied_before => {
             format!("an earlier attempt of this write may be stored, but {over}")
         }
-        _ => return Err(refusal(core, context, &error)),
+        _ => return Err(refusal(core, context, &error).into()),
     };
-    Err(unknown(&context.view, error.code(), message))
+    Err(unknown(&context.view, error.code(), message).into())
 }
 
 /// Replicates a version. When enough replicas have it, calls `on_quorum` and answers.

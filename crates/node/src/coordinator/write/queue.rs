@@ -3,6 +3,9 @@
 //! A put under overload waits here, before it costs disk and network time on all replicas. If it
 //! has waited for a quarter of its time, it is refused: the rest may be too short to finish it
 //! before the client gives up. So a node only works on puts whose clients still wait.
+//!
+//! A small write can rewrite a large record, and send it to all replicas. So a write counts with
+//! its own bytes or with those of the record, whichever is more.
 
 use std::time::Duration;
 
@@ -19,6 +22,11 @@ const UNITS_MAX: usize = 512;
 
 /// A put waits for at most this fraction (a quarter) of the time until its deadline.
 const WAIT_FRACTION: u32 = 4;
+
+/// A write of `bytes` covers a stored state of this length, so that few writes must enter twice.
+pub(super) fn covered_bytes(bytes: usize) -> usize {
+    2 * (bytes + UNIT_BYTES)
+}
 
 /// The puts that a node coordinates, and those that wait for it.
 pub(crate) struct WriteQueue(Semaphore);

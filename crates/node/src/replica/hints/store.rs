@@ -286,24 +286,31 @@ impl Hints {
         target: NodeId,
         hint: &Hint,
         record: Record,
-    ) -> HintChange {
+    ) -> Result<HintChange, StorageError> {
         let bytes = record.state.len() as i64 - hint.record.state.len() as i64;
         self.write(
             tx,
             record_key,
             &target,
             Hint { record, sequence: hint.sequence, since_ms: hint.since_ms },
-        );
-        HintChange::new(self, record_key, target, 0, bytes)
+        )?;
+        Ok(HintChange::new(self, record_key, target, 0, bytes))
     }
 
-    fn write(&self, tx: &mut Transaction<'_>, record_key: &[u8], target: &NodeId, hint: Hint) {
+    fn write(
+        &self,
+        tx: &mut Transaction<'_>,
+        record_key: &[u8],
+        target: &NodeId,
+        hint: Hint,
+    ) -> Result<(), StorageError> {
         let key = hint_key(record_key, target);
         // A state fits into a frame, so it is at most 64 MiB long.
         let bytes = hint.record.state.len() as u32;
         let entry = QueueEntry { bytes, since_ms: hint.since_ms, hint_key: key.clone() };
+        tx.try_put(Space::Hints, key, hint.encode())?;
         tx.put(Space::Hints, queue_key(target, hint.sequence), entry.encode());
-        tx.put(Space::Hints, key, hint.encode());
+        Ok(())
     }
 
     /// Removes a hint that consists of garbage only.
@@ -344,7 +351,7 @@ impl Hints {
             return Err(HintError::Full { bytes: kept, limit: self.limit_bytes });
         }
         let state = record.decode_state().ok();
-        self.write(tx, record_key, &target, Hint { sequence, since_ms, record });
+        self.write(tx, record_key, &target, Hint { sequence, since_ms, record })?;
         let change = HintChange::new(
             self,
             record_key,

@@ -1,0 +1,132 @@
+"""The scenes in which small requests and background work rewrite large records on full disks."""
+
+import re
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+from machines import Machines, WrongError, value_of, wait
+
+MIB = 1 << 20
+DISK_BYTES = 300 * MIB
+#: As in the options of the nodes.
+MEMORY_BYTES = 256 * MIB
+#: The values that are rewritten have at most so many bytes together, and so many keys.
+REWRITTEN_BYTES, REWRITTEN_KEYS = 112_000_000, 1200
+FILLER_BYTES = 100_000
+SESSION_BYTES = 3000
+CLIENTS, BURST_CLIENTS = 8, 400
+TOUCH_S = 15
+#: The time from the first round of garbage collection to the last.
+COLLECTION_S = 15
+
+
+@dataclass(frozen=True)
+class Rewrites:
+    """Three full disks, with values of `size`."""
+
+    size: int
+
+    @property
+    def name(self) -> str:
+        """The name of its scene."""
+        return f"rewrite-{self.size}"
+
+    def __call__(self, machines: Machines, _is_short: bool) -> str:
+        """No store fails, deletes and small touches go on, and no node exceeds its memory."""
+        machines.disk_bytes = DISK_BYTES
+        machines.found(3)
+        machines.run("bucket set disks ttl=1d value_bytes_max=16MiB")
+        keys = write(machines, self.size, min(REWRITTEN_BYTES // self.size, REWRITTEN_KEYS))
+        # After a restart, a put leaves an old entry in the context, which is garbage.
+        machines.shut_down()
+        machines.boot()
+        for key in keys:
+            succeed(machines, "PUT", f"{key}?w=3", value_of(key, self.size))
+        spare = write(machines, SESSION_BYTES, 8)
+        fill(machines)
+
+        machines.run("bucket set disks grace_ms=1s")
+        wait("garbage collection", lambda: has_collected(machines))
+        time.sleep(COLLECTION_S)
+        check(machines, spare, "garbage collection")
+        touches = touch(machines, keys, CLIENTS, TOUCH_S)
+        check(machines, spare, "touches")
+        touch(machines, keys, BURST_CLIENTS, 0)
+        check(machines, spare, "a burst of touches")
+        # The touches that n3 misses reach it as hints or repairs.
+        machines.kill("n3")
+        touch(machines, keys, CLIENTS, TOUCH_S / 3)
+        machines.spawn("n3", machines.commands["n3"])
+        machines.event("n3", "serving")
+        machines.run("repair start --wait", (0, 3, 5), timeout_s=300)
+        peak_bytes = check(machines, spare, "repairs")
+        machines.check()
+        return f"touches: {touches}, peak memory: {peak_bytes // MIB} MiB"
+
+
+def succeed(machines: Machines, method: str, path: str, body: bytes | None = None) -> None:
+    """Repeats a request until it is done."""
+    wait(f"{method} {path}", lambda: machines.ask(method, path, body)[0] == 200)
+
+
+def write(machines: Machines, size: int, count: int) -> list[int]:
+    """Writes new keys to all disks, and returns them."""
+    for _ in range(count):
+        machines.write(size)
+    return list(machines.acknowledged)[-count:]
+
+
+def fill(machines: Machines) -> None:
+    """Writes until puts stay refused, although a sweep has had the time to return space."""
+    while machines.put(FILLER_BYTES, 3):
+        while machines.put(FILLER_BYTES, 3):
+            pass
+        time.sleep(3)
+
+
+def has_collected(machines: Machines) -> bool:
+    """Whether a round of garbage collection is decided, or a store has failed."""
+    metrics = "".join(machines.run(f"metrics {it}", (0, 3, 5)) for it in machines.names)
+    return bool(machines.failures() or re.search(r"\ndynkv_gc_decided\S* [1-9]", metrics))
+
+
+def touch(machines: Machines, keys: list[int], clients: int, seconds: float) -> int:
+    """Lets each client touch keys, at least once. Returns how many touches were done."""
+    end = time.monotonic() + seconds
+
+    def client(number: int) -> int:
+        done = 0
+        while True:
+            done += machines.ask("GET", f"{keys[number % len(keys)]}?touch=2d")[0] == 200
+            number += clients
+            if time.monotonic() > end:
+                return done
+
+    with ThreadPoolExecutor(clients) as pool:
+        return sum(pool.map(client, range(clients)))
+
+
+def check(machines: Machines, spare: list[int], after: str) -> int:
+    """Touches a spare key and deletes it. Returns the most memory that a node has had."""
+    if machines.failures():
+        raise WrongError(f"after {after}, a store has failed")
+    key = spare.pop()
+    succeed(machines, "GET", f"{key}?touch=3d")
+    del machines.acknowledged[key]
+    if (answer := machines.ask("DELETE", str(key)))[0] != 200:
+        raise WrongError(f"after {after}, a delete has failed: {answer}")
+    peak = max(peak_bytes(process.pid) for process in machines.processes.values())
+    if peak > MEMORY_BYTES:
+        raise WrongError(f"after {after}, a node has had {peak // MIB} MiB")
+    return peak
+
+
+def peak_bytes(pid: int) -> int:
+    """The most memory that a process has had."""
+    status = Path(f"/proc/{pid}/status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0]) * 1024
+
+
+REWRITES = (Rewrites(1000), Rewrites(100_000), Rewrites(1_000_000), Rewrites(16_000_000))
