@@ -4,21 +4,27 @@
 //! in Base64, as `value_base64`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::Response;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
+use axum::http::{Response, StatusCode};
 use data_encoding::{BASE64, DecodeError, HEXLOWER};
 use dynkv_admin::usage::{Accuracy, Overview};
 use dynkv_client::proto::{BucketProperties, Buckets, Field};
 use dynkv_client::{BucketNames, Fetched, Sibling, Stored};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use crate::headers;
+use crate::problem::Problem;
 
-/// Room for the answer to a write.
+/// Limit for the members and elements in the JSON of a request. An edit of a map has up to five.
+const PARTS_MAX: usize = 20_000;
+
+/// Room for the answer to a write, or for the members of a sibling beside its value.
 const USUAL_BYTES: usize = 512;
 
 pub(crate) fn json_response(value: &impl Serialize) -> Response<Body> {
@@ -65,6 +71,56 @@ pub fn bytes_of(
         },
         (Some(_), Some(_)) => Err(format!("it has two {name}s")),
     }
+}
+
+/// Whether a JSON text has more than `parts_max` members and elements. Parsed, each would take up to
+/// some hundred bytes. It only counts the commas outside of strings, and takes no memory.
+pub fn has_more_parts(text: &[u8], parts_max: usize) -> bool {
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut commas = text.iter().filter(|byte| {
+        is_in_string ^= **byte == b'"' && !is_escaped;
+        is_escaped = **byte == b'\\' && !is_escaped;
+        **byte == b',' && !is_in_string
+    });
+    text.len() > parts_max && commas.nth(parts_max).is_some()
+}
+
+/// Parses the JSON of a caller. If that fails, the message begins with `complaint`.
+pub(crate) fn parse<T: DeserializeOwned>(
+    text: &[u8],
+    complaint: impl Display,
+) -> Result<T, Problem> {
+    if has_more_parts(text, PARTS_MAX) {
+        let detail = format!("the JSON has more than {PARTS_MAX} members and elements");
+        let advice = "Send less: metadata may have 4096 bytes, and a change of a map 2000 edits.";
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail, advice));
+    }
+    serde_json::from_slice(without_mark(text))
+        .map_err(|error| Problem::invalid(format!("{complaint}: {error}")))
+}
+
+/// At least about the length of [`fetched`] as text, so that its memory can be reserved first.
+pub(crate) fn fetched_bytes(fetched: &Fetched) -> usize {
+    let of_sibling = |sibling: &Sibling| {
+        // The value of an element also appears twice in its field.
+        let copies = if sibling.element.is_some() { 3 } else { 1 };
+        let meta = sibling.meta.iter().map(|(name, text)| name.len() + text.len());
+        copies * value_bytes(&sibling.value) + meta.sum::<usize>() + USUAL_BYTES
+    };
+    fetched.siblings.iter().map(of_sibling).sum()
+}
+
+/// At least the length of a value as JSON text.
+fn value_bytes(value: &[u8]) -> usize {
+    if str::from_utf8(value).is_err() {
+        return BASE64.encode_len(value.len());
+    }
+    let escaped = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
+        0..0x20 => 6,
+        _ => 1,
+    };
+    value.iter().map(escaped).sum()
 }
 
 /// `{"bucket", "key", ...}`, followed by the members of `more`.

@@ -273,17 +273,6 @@ fn parse_line(line: &[u8], target: &Target) -> Result<Entry, ItemError> {
     Ok(entry)
 }
 
-/// Whether a line has so many commas outside of strings that it must not be parsed.
-fn has_too_many_parts(line: &[u8]) -> bool {
-    let (mut is_in_string, mut is_escaped) = (false, false);
-    let mut commas = line.iter().filter(|byte| {
-        is_in_string ^= **byte == b'"' && !is_escaped;
-        is_escaped = **byte == b'\\' && !is_escaped;
-        **byte == b',' && !is_in_string
-    });
-    line.len() > LINE_PARTS_MAX && commas.nth(LINE_PARTS_MAX).is_some()
-}
-
 /// Whether the lines belong to an export, and whether it is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Export {
@@ -421,7 +410,7 @@ impl<R: BufRead> Lines<R> {
 
     /// Reads an entry, or the last line of an export. `None` if that is complete.
     fn parse(&mut self, line: &[u8]) -> Option<Result<Entry, ItemError>> {
-        if has_too_many_parts(line) {
+        if dynkv_http::json::has_more_parts(line, LINE_PARTS_MAX) {
             return Some(Err(syntax(format!(
                 "it has more than {LINE_PARTS_MAX} members and elements"
             ))));

@@ -13,7 +13,7 @@ use serde_json::Value;
 use self::reports::make_report;
 use crate::address::Query;
 use crate::gateway::{Inner, Report};
-use crate::json::{json_response, without_mark};
+use crate::json::{self, json_response};
 use crate::limits::read_body;
 use crate::playground::Playground;
 use crate::problem::Problem;
@@ -85,7 +85,5 @@ async fn read_json(
     let advice = "Give one JSON object.";
     let (body, _part) =
         read_body(&gateway.budget, &request.headers, body, BODY_BYTES_MAX, advice).await?;
-    serde_json::from_slice(without_mark(&body)).map_err(|error| {
-        Problem::invalid(format!("the body is not a JSON object, for example {example}: {error}"))
-    })
+    json::parse(&body, format!("the body is not a JSON object, for example {example}"))
 }

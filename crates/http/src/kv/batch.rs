@@ -37,7 +37,7 @@ pub(crate) enum Operation {
 /// The result of an [`Operation`].
 #[derive(Debug)]
 pub(crate) enum Ended {
-    /// A get, with the memory for its values.
+    /// A get, with the memory for its answer in any format.
     Fetched(Address, Fetched, OwnedSemaphorePermit),
     Written(Address, Written),
     /// Without an address if the operation could not be read.
@@ -60,7 +60,7 @@ impl Operation {
                 Operation::Get(address, options) => {
                     caller.check(options.right(&address.bucket))?;
                     let fetched = read(&gateway.client, &address, options).await?;
-                    let part = gateway.budget.reserve_values(&fetched).await?;
+                    let part = gateway.budget.reserve_json(&fetched).await?;
                     Ok(Ended::Fetched(address, fetched, part))
                 }
                 Operation::Write(write) => {

@@ -75,11 +75,7 @@ pub(crate) async fn put(
 /// Reads `{"r": 2, "conflict": "lww"}`. The output of `GET` can be put, too.
 fn parse_change(bucket: &str, body: &[u8]) -> Result<BucketSettings, Problem> {
     let properties: Map<String, Value> =
-        serde_json::from_slice(json::without_mark(body)).map_err(|error| {
-            Problem::invalid(format!(
-                "the body is not a JSON object of properties, for example {{\"r\": 2}}: {error}"
-            ))
-        })?;
+        json::parse(body, r#"the body is not a JSON object of properties, for example {"r": 2}"#)?;
     let mut settings = BucketSettings::new(bucket);
     for (name, value) in &properties {
         let text = json::plain_text(value);

@@ -34,7 +34,7 @@ pub(crate) async fn get(
     let options = ReadOptions { purpose: Purpose::Get, ..options };
     let fetched = read(&gateway.client, &address, options).await?;
     let map = fetched.map()?;
-    let object = json!({"value": map.count(), "context": map.context.to_string()});
+    let object = || json!({"value": map.count(), "context": map.context.to_string()});
     map::held(gateway, &address, &fetched, object).await
 }
 

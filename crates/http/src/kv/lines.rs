@@ -79,8 +79,7 @@ enum Op {
 
 /// Reads one operation.
 fn parse(line: &[u8]) -> Result<Operation, Problem> {
-    let line: Line = serde_json::from_slice(json::without_mark(line))
-        .map_err(|error| Problem::invalid(format!("the line is no operation: {error}")))?;
+    let line: Line = json::parse(line, "the line is no operation")?;
     let bucket = line.bucket.unwrap_or_else(|| DEFAULT_BUCKET.to_owned());
     check_bucket_name(&bucket).map_err(|error| Problem::invalid(error.to_string()))?;
     let hex = |text: &[u8]| HEXLOWER_PERMISSIVE.decode(text);
@@ -309,6 +308,16 @@ mod tests {
             let problem = parse(line.as_bytes()).unwrap_err();
             assert!(problem.detail.contains(expected), "{line}: {}", problem.detail);
         }
+    }
+
+    #[test]
+    fn excess_members_are_refused_before_parsing() {
+        let members = "\"a\":\"\",".repeat(100_000);
+        let problem = parse(format!("{{\"meta\":{{{members}").as_bytes()).unwrap_err();
+        assert!(problem.code == "too_large" && problem.advice.contains("metadata"), "{problem:?}");
+        let commas = ",".repeat(100_000);
+        let line = format!(r#"{{"op":"put","key":"k","value":"\"{commas}"}}"#);
+        assert!(parse(line.as_bytes()).is_ok());
     }
 
     #[tokio::test(start_paused = true)]

@@ -22,7 +22,7 @@ use crate::kv::lifetime::MapLifetime;
 use crate::kv::quorum;
 use crate::kv::read::{Purpose, ReadOptions, read};
 use crate::kv::write::{WriteOptions, with_options};
-use crate::limits::read_body;
+use crate::limits::{self, read_body};
 use crate::problem::Problem;
 
 /// Enough to remove every field of a full map and to fill it again.
@@ -237,11 +237,13 @@ pub(crate) async fn get(
 ) -> Result<Response<Body>, Problem> {
     let options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?, &request.headers)?;
     let (map, fetched, next_id) = read_map(&gateway.client, &address, options).await?;
-    let object = json!({
-        "fields": json::fields(&map.fields),
-        "context": map.context.to_string(),
-        "next_id": uuid(next_id),
-    });
+    let object = || {
+        json!({
+            "fields": json::fields(&map.fields),
+            "context": map.context.to_string(),
+            "next_id": uuid(next_id),
+        })
+    };
     held(gateway, &address, &fetched, object).await
 }
 
@@ -250,12 +252,13 @@ pub(crate) async fn held(
     gateway: &Inner,
     address: &Address,
     fetched: &Fetched,
-    object: Value,
+    object: impl FnOnce() -> Value,
 ) -> Result<Response<Body>, Problem> {
-    let mut object = json::merged(object, Expiry::to_json(Expiry::of(fetched)));
+    let part = gateway.budget.reserve_json(fetched).await?;
+    let mut object = json::merged(object(), Expiry::to_json(Expiry::of(fetched)));
     object["home_replicas"] = fetched.homes.into();
     let text = format!("{}\n", json::of_key(&address.bucket, &address.key, object));
-    let mut response = Response::new(gateway.budget.hold(text.into()).await?.into());
+    let mut response = Response::new(limits::held(text.into(), part).into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
 }
@@ -325,9 +328,7 @@ pub(crate) async fn read_change<T: DeserializeOwned>(
     let values = gateway.client.view().buckets().get(bucket).value_bytes_max as usize;
     let (limit, advice) = (2 * values + OVERHEAD_BYTES_MAX, "Send fewer edits at a time.");
     let (body, part) = read_body(&gateway.budget, &request.headers, body, limit, advice).await?;
-    let change = serde_json::from_slice(json::without_mark(&body)).map_err(|error| {
-        Problem::invalid(format!("the body is not a change such as {example}: {error}"))
-    })?;
+    let change = json::parse(&body, format!("the body is not a change such as {example}"))?;
     Ok((change, options, part))
 }
 

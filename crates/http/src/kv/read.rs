@@ -24,6 +24,7 @@ use crate::headers::{
 use crate::json;
 use crate::kv::{lifetime, quorum};
 use crate::late;
+use crate::limits::held;
 use crate::problem::Problem;
 
 /// How often a request that waits for a change reads the key.
@@ -262,13 +263,14 @@ async fn respond(
             response
         }
         _ => {
+            let part = gateway.budget.reserve_json(&fetched).await?;
             let mut object = json::fetched(&address.bucket, &address.key, &fetched);
             if object.get("fields").is_some() {
                 let advice = "The key holds a map or a set: use /v1/map/BUCKET/KEY.";
                 object = json::merged(json!({"advice": advice}), object);
             }
             let text = format!("{object}\n");
-            let mut response = Response::new(gateway.budget.hold(text.into()).await?.into());
+            let mut response = Response::new(held(text.into(), part).into());
             *response.status_mut() = StatusCode::MULTIPLE_CHOICES;
             response
                 .headers_mut()
