@@ -237,9 +237,7 @@ pub(crate) fn read_input(path: &Path) -> Result<String, CliError> {
     if path != Path::new("-") {
         return read_text(path);
     }
-    let mut bytes = Vec::new();
-    let read = io::stdin().read_to_end(&mut bytes).and_then(|_| text_file::decode(&bytes));
-    read.map_err(CliError::file("read", "standard input"))
+    text_file::read_from(io::stdin()).map_err(CliError::file("read", "standard input"))
 }
 
 /// Reads a text file.

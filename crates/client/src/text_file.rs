@@ -1,14 +1,32 @@
 //! Reads text files as editors and shells save them.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
-use std::{fs, io};
+
+/// Limit for a file with settings or certificates. Parsing takes many times its length.
+const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Reads a file in UTF-8, or in UTF-16 with a byte order mark, as Windows PowerShell writes it.
 ///
 /// # Errors
-/// Those of the system, and [`io::ErrorKind::InvalidData`] with the line that is not such text.
+/// Those of the system, and [`io::ErrorKind::InvalidData`] with the line that is not such text, or
+/// for a file of more than 16 MiB.
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(&fs::read(path)?)
+    read_from(File::open(path)?)
+}
+
+/// Like [`read`], for an open file or a pipe.
+///
+/// # Errors
+/// Like [`read`].
+pub fn read_from(file: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if file.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
+        let reason = "it has more than 16 MiB, the limit for settings and certificates";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+    }
+    decode(&bytes)
 }
 
 /// Like [`read`], for the bytes of a file.
@@ -60,6 +78,11 @@ mod tests {
         let text = "a = 1\nb\u{a0}= 2";
         assert_eq!(explain(text, 0, "wrong"), (1, "wrong".into()));
         assert!(matches!(explain(text, 7, ""), (2, cause) if cause.contains("no-break")));
+    }
+
+    #[test]
+    fn endless_file_is_refused() {
+        assert!(read_from(io::repeat(b'a')).unwrap_err().to_string().contains("16 MiB"));
     }
 
     #[test]

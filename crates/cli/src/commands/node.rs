@@ -140,7 +140,7 @@ struct Start {
     hint_bytes_max: Option<u64>,
     /// The memory that the node may use, at least 128MiB [default: the limit of its
     /// cgroup, or else the machine's memory]
-    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
+    #[arg(long, value_name = "BYTES", value_parser = crate::daemon::config::parse_memory)]
     memory_bytes: Option<u64>,
     /// Memory for cached records and blocks, such as 64MiB [default: an eighth of the memory, at
     /// most 1 GiB]

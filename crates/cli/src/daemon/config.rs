@@ -5,11 +5,15 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use dynkv_client::ClusterFile;
+use dynkv_client::ring::Member;
+use dynkv_node::MEMORY_BYTES_MIN;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 
 use crate::cores::Cores;
+use crate::text;
+use crate::typed::parse_size;
 
 /// The commented file that `dyn node config` prints.
 pub(crate) const TEMPLATE: &str = include_str!("node.toml");
@@ -64,13 +68,15 @@ pub(crate) struct NodeFile {
     pub(crate) cors_origins: Vec<String>,
     pub(crate) zone: Option<String>,
     pub(crate) host: Option<String>,
+    #[serde(default, deserialize_with = "deserialize_weight")]
     pub(crate) weight: Option<u32>,
     #[serde(default, deserialize_with = "crate::typed::size")]
     pub(crate) hint_bytes_max: Option<u64>,
-    #[serde(default, deserialize_with = "crate::typed::size")]
+    #[serde(default, deserialize_with = "deserialize_memory")]
     pub(crate) memory_bytes: Option<u64>,
     #[serde(default, deserialize_with = "crate::typed::size")]
     pub(crate) cache_bytes: Option<u64>,
+    #[serde(default, deserialize_with = "deserialize_percent")]
     pub(crate) background_share: Option<u8>,
     /// A reload applies it.
     pub(crate) log: Option<String>,
@@ -150,6 +156,36 @@ fn deserialize_listen<'de, D: Deserializer<'de>>(
 ) -> Result<Option<SocketAddr>, D::Error> {
     let text = String::deserialize(deserializer)?;
     parse_listen(&text).map(Some).map_err(D::Error::custom)
+}
+
+fn deserialize_weight<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    match u32::deserialize(deserializer)? {
+        weight @ 1..=Member::MAX_WEIGHT => Ok(Some(weight)),
+        _ => Err(D::Error::custom(format!("a weight is 1 to {}", Member::MAX_WEIGHT))),
+    }
+}
+
+fn deserialize_percent<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u8>, D::Error> {
+    match u8::deserialize(deserializer)? {
+        percent @ 1..=100 => Ok(Some(percent)),
+        _ => Err(D::Error::custom("a share is 1 to 100 percent")),
+    }
+}
+
+/// Reads the size of `--memory-bytes`.
+pub(crate) fn parse_memory(text: &str) -> Result<u64, String> {
+    check_memory(parse_size(text)?)
+}
+
+fn deserialize_memory<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    crate::typed::size(deserializer)?.map(check_memory).transpose().map_err(D::Error::custom)
+}
+
+fn check_memory(bytes: u64) -> Result<u64, String> {
+    if bytes < MEMORY_BYTES_MIN {
+        return Err(format!("a node needs at least {}", text::bytes(MEMORY_BYTES_MIN)));
+    }
+    Ok(bytes)
 }
 
 /// Reads an origin, and writes it as browsers send it.
@@ -273,6 +309,9 @@ mod tests {
             ("data_dir = \"\"", 1),
             ("\ndata_dir = \"~/data\"", 2),
             ("\nmemory_bytes = \"much\"", 2),
+            ("\nmemory_bytes = \"1MiB\"", 2),
+            ("\nweight = 101", 2),
+            ("\nbackground_share = 101", 2),
         ] {
             fs::write(&path, text).unwrap();
             match NodeFile::load(&path) {
