@@ -25,7 +25,7 @@ const RESTORES: [[&str; 3]; 3] = [
     [
         " was restored from another backup than this node",
         "was restored from another backup, or in another restore, so the other nodes exchange nothing with it",
-        "restore the same backup as on the others, or start it on an empty directory. Delete no data directory. A rehearsal on spare machines needs --new-addresses, and seeds of its own",
+        "restore the same backup as on the others, or start it on an empty directory. Delete no data directory. A rehearsal on spare machines needs its own addresses in `advertise` and `seeds`",
     ],
 ];
 

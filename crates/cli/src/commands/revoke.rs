@@ -28,7 +28,8 @@ use crate::{files, issued, output};
 /// file: a restore of the whole cluster needs it.
 ///
 /// The cluster has no list of clients. So if your user has issued no credential for NAME on this
-/// machine, NAME may be misspelled: the command revokes it, but ends with exit code 5.
+/// machine, NAME may be misspelled: the command revokes it, but ends with exit code 5. So it does
+/// for a node that has never been a member.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("what").required(true)))]
 pub(super) struct Revoke {
@@ -46,7 +47,7 @@ pub(super) struct Revoke {
     #[arg(long, value_name = "HEX", group = "what", value_parser = parse_serial)]
     serial: Option<String>,
     /// Go on even if this command or a running node uses the credential, or if NAME is also a node
-    /// or a file. Do not check the spelling of NAME
+    /// or a file. Do not check the spelling of NAME or ID
     #[arg(long)]
     force: bool,
     /// Print the result as JSON
@@ -93,9 +94,7 @@ impl Revoke {
             let next = UNIX_EPOCH + Duration::from_secs(now.as_secs() + 1);
             sleep(next.duration_since(SystemTime::now()).unwrap_or_default()).await;
         }
-        if let Some(name) = self.node {
-            note_omissions(&client.view(), name);
-        }
+        let is_member = self.node.is_none_or(|name| note_omissions(&client.view(), name));
         if self.json {
             output::json(&json!({"cluster": client.cluster(), "revoked": revocations}))?;
         } else {
@@ -108,11 +107,11 @@ impl Revoke {
             && !issued::contains(client.cluster(), name)
         {
             output::note(format_args!(
-                "{name} may be misspelled, because your user has issued no credential with this name on this machine: check that the old credential is refused, or revoke it with --file"
+                "{name} may be misspelled, because your user has issued no credential with this name on this machine: if so, repeat the command with the right name. Otherwise the revocation holds, and --force skips this check"
             ));
             return Ok(Exit::Unknown);
         }
-        Ok(Exit::Ok)
+        Ok(if is_member || self.force { Exit::Ok } else { Exit::Unknown })
     }
 
     fn revocations(&self, client: &Client, until_s: u64) -> Result<Vec<Revocation>, CliError> {
@@ -160,13 +159,14 @@ fn record(client: &Client, revocations: &[Revocation]) {
     }
 }
 
-/// Points out if `--node name` may have missed certificates that the operator meant.
-fn note_omissions(view: &ClusterView, name: NodeId) {
+/// Points out if `--node name` may have missed certificates that the operator meant. Returns
+/// whether it names a present or former member.
+fn note_omissions(view: &ClusterView, name: NodeId) -> bool {
     let (membership, revoked) = (view.membership(), nodes_ever_of(view, name));
-    if revoked
+    let is_member = revoked
         .iter()
-        .all(|id| membership.member(id).is_none() && membership.departure(id).is_none())
-    {
+        .any(|id| membership.member(id).is_some() || membership.departure(id).is_some());
+    if !is_member {
         output::note(format_args!(
             "{name} is no member of the cluster: if you meant a member, see `dyn status` for its id"
         ));
@@ -177,6 +177,7 @@ fn note_omissions(view: &ClusterView, name: NodeId) {
             "warning: the certificates of {id} stay valid: if it runs on {name}, repeat this with --node {id}"
         ));
     }
+    is_member
 }
 
 /// The credentials in a file, which must belong to `cluster`.

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dynkv_net::{ConnectError, Connection, Endpoint, Expect, Liveness, PeerName, Refusal};
+use dynkv_net::{
+    CertificateError, ConnectError, Connection, Endpoint, Expect, Liveness, PeerName, Refusal,
+};
 use dynkv_ring::{FoundingId, NodeId};
 use futures_util::FutureExt;
 use futures_util::future::Shared;
@@ -207,17 +209,30 @@ impl Pool {
     }
 
     /// A node that has refused this client's certificate as revoked or expired, as all nodes will.
+    /// Or one of a majority that shares no CA with this client any more.
     pub(crate) fn lapse(&self) -> Option<(NodeId, ConnectError)> {
         let own = self.endpoint.identity();
+        let nodes = self.links().len();
+        let refused = self.refused.lock();
+        let is_foreign = |error: &ConnectError| {
+            matches!(
+                error,
+                ConnectError::Refused { refusal: Refusal::Foreign, .. }
+                    | ConnectError::Certificate { problem: CertificateError::Foreign, .. }
+            )
+        };
         let is_final = |error: &ConnectError| match error {
             ConnectError::Refused { refusal: Refusal::Revoked, .. } => true,
             // Not if only the clock of that node says so.
             ConnectError::Refused { refusal: Refusal::NotInForce, .. } => {
                 self.endpoint.revocations().check(own.credential()).is_err()
             }
-            _ => false,
+            // A single address may have gone to another cluster.
+            _ => {
+                is_foreign(error)
+                    && 2 * refused.values().filter(|it| is_foreign(it)).count() > nodes
+            }
         };
-        let refused = self.refused.lock();
         refused.iter().find(|(_, error)| is_final(error)).map(|(id, error)| (*id, error.clone()))
     }
 

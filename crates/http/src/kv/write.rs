@@ -182,9 +182,18 @@ impl Write {
         replace.await.map_err(|error| match error {
             ReplaceError::Read(error) => Problem::from(error).before_write(),
             ReplaceError::Absent(current) => absent(&self.address, &current),
+            ReplaceError::Unmet(current) if self.has_only_outdated_context(&current) => Problem {
+                detail: "the condition holds, but Dynkv-Context lacks a value of the key".into(),
+                ..unmet(&current)
+            },
             ReplaceError::Unmet(current) => unmet(&current),
             ReplaceError::Write { error, context } => self.failed(*error, context),
         })
+    }
+
+    fn has_only_outdated_context(&self, current: &Fetched) -> bool {
+        let holds = self.condition.as_ref().is_some_and(|it| it.holds(&etag(current)));
+        holds && self.context.is_some() && self.if_tag.is_none() && !self.is_repeated()
     }
 
     fn failed(&self, error: Error, context: Option<Context>) -> Problem {

@@ -176,7 +176,7 @@ fn conflict(node: NodeId, peer: NodeId, founding: FoundingId, is_empty: bool) ->
             "node {node} has accepted a founding that cannot be completed, because {peer} belongs to founding {founding}. This node has never stored data: stop it, empty its data directory, and start it again"
         ),
         false => format!(
-            "the data of node {node} has another past than that of {peer} and most other hosts: they were not all restored together, from one backup. Delete no data directory. If this node was restored by mistake, start it on its former directory. If it has missed the restore, restore the same backup as on the others. Otherwise start it on an empty directory. A rehearsal on spare machines needs --new-addresses, and seeds of its own"
+            "the data of node {node} has another past than that of {peer} and most other hosts: they were not all restored together, from one backup. Delete no data directory. If this node was restored by mistake, start it on its former directory. If it has missed the restore, restore the same backup as on the others. Otherwise start it on an empty directory. A rehearsal on spare machines needs its own addresses in `advertise` and `seeds`"
         ),
     }
 }

@@ -152,7 +152,8 @@ async fn condition_replaces_no_unread_value() {
     let stale = format!("dynkv-context={}", old.header("dynkv-context"));
     expect(at, 200, "PUT kv/b/k?w=3", "unread").await;
     // A condition is atomic only if its write replaces all values.
-    expect(at, 412, &format!("PUT kv/b/k if-match=* {stale}"), "stale").await;
+    let refused = expect(at, 412, &format!("PUT kv/b/k if-match=* {stale}"), "stale").await;
+    assert!(refused.text().contains("Dynkv-Context lacks"), "{}", refused.text());
     expect(at, 412, &format!("DELETE kv/b/k if-match=* {stale}"), "").await;
     expect(at, 400, "PUT kv/b/k?blind if-match=*", "blind").await;
     expect(at, 412, "PUT kv/b/k?blind if-none-match=*", "blind").await;

@@ -51,6 +51,10 @@ fn new_ca_and_new_certificates_need_no_restart() {
     let first = ClusterFile::load(&first_file).unwrap();
     let thief = thief_runtime.block_on(Client::connect(&first)).unwrap();
     let thief_reads = || thief_runtime.block_on(async { thief.get("b", "k").await }).is_ok();
+    let mut watch = command(DYN, fleet.dir.path());
+    let mut watch =
+        Process::start(watch.args(["watch", "b", "--json", "--cluster"]).arg(&first_file));
+    watch.wait_for("synced");
     let rounds = [("ca", Some("ca2")), ("ca2", Some("ca")), ("ca2", None)];
     for ((ca, also_trust), days) in rounds.into_iter().zip([800, 900, 1000]) {
         assert!(thief_reads());
@@ -74,6 +78,8 @@ fn new_ca_and_new_certificates_need_no_restart() {
     }
     // The old authority is no longer accepted.
     assert!(!thief_reads());
+    let log = watch.wait_for_exit().1;
+    assert!(log.contains("not issued by this cluster's CA"), "{log}");
     let mut command = dynkv_tests::process::command(DYN, fleet.dir.path());
     let refused = run(command.args(["get", "b/k", "--cluster"]).arg(first_file));
     refused.fails(6, "not issued by this cluster's CA");
@@ -133,7 +139,7 @@ fn reload_refuses_what_would_cut_the_node_off() {
     assert_eq!(node_status(&fleet, 0)["certificate_expires"]["days"], 799);
     fleet.run(&["node", "removable", "n1", "--for-restart"]).fails(3, "not reloaded");
     let unknown = fleet.run(&["cert", "revoke", "--node", "n9"]);
-    assert!(unknown.stderr.contains("n9 is no member"), "{unknown:?}");
+    assert!(unknown.code == Some(5) && unknown.stderr.contains("n9 is no member"), "{unknown:?}");
     fleet.process(0).terminate();
     let log = fleet.process(0).wait_for_exit().1;
     assert!(log.contains("it was revoked") && log.contains("none of the CAs"), "{log}");

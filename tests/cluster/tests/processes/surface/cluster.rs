@@ -83,7 +83,7 @@ fn maintain(shell: &mut Shell) {
     shell.json("verify");
     shell.json("cluster features");
     shell.json("cluster enable | moving");
-    for what in ["gone --force", "--node n9", "--serial 1"] {
+    for what in ["gone --force", "--node n9 --force", "--serial 1"] {
         shell.json(&format!("cert revoke | {what}"));
     }
     let metrics = shell.json("metrics");
