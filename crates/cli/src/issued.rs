@@ -9,7 +9,7 @@ use dynkv_client::net::PeerName;
 
 use crate::revoked;
 
-/// Notes the name of a client. If that fails, a later revocation says that it cannot check the name.
+/// Notes the name of a client. If that fails, a later revocation only doubts its spelling.
 pub(crate) fn note(holder: &PeerName) {
     if let PeerName::Client { name, .. } = holder {
         let _ =

@@ -73,8 +73,8 @@ pub fn bytes_of(
     }
 }
 
-/// Whether a JSON text has more than `parts_max` members and elements. Parsed, each would take up to
-/// some hundred bytes. It only counts the commas outside of strings, and takes no memory.
+/// Whether a JSON text has more than `parts_max` members and elements. Parsed, each would take up
+/// to some hundred bytes. It only counts the commas outside of strings, and takes no memory.
 pub fn has_more_parts(text: &[u8], parts_max: usize) -> bool {
     let (mut is_in_string, mut is_escaped) = (false, false);
     let mut commas = text.iter().filter(|byte| {

@@ -116,8 +116,8 @@ impl Budget {
         u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(self.kib_max)
     }
 
-    /// Waits for `bytes` for an answer whose values take `value_bytes` meanwhile. Refuses at once if
-    /// the waiting values would exceed the budget.
+    /// Waits for `bytes` for an answer whose values take `value_bytes` meanwhile. Refuses at once
+    /// if the waiting values would exceed the budget.
     async fn reserve_answer(
         &self,
         bytes: usize,

@@ -21,7 +21,7 @@ class Minority(unittest.TestCase):
         self.assertEqual(wire("GET session"), b"bob")
         self.assertEqual(wire("DEL session"), 1)
         self.assertIsNone(wire("GET session"))
-        self.assertRegex(wire("SET session lock NX"), "^TRYAGAIN .*needs 2 home replicas, but got 1")
+        self.assertRegex(wire("SET session lock NX"), "^TRYAGAIN .* 2 home replicas, but got 1")
         self.assertIsNone(wire("GET session"))
 
         # A delete of what only fallbacks have would leave the older values.

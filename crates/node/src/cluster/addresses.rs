@@ -33,8 +33,8 @@ impl Addresses {
     /// Loads the addresses that the last run has stored. `me` gets a higher boot counter if an
     /// earlier run had raised its own above that of the data directory.
     ///
-    /// A node that `is_restored` with the whole cluster forgets them if its own address has changed.
-    /// It may be part of a rehearsal, whose clients must not learn the addresses of the live nodes.
+    /// A node that `is_restored` with the whole cluster forgets them if its own address has
+    /// changed. It may be part of a rehearsal, whose clients must not learn the live addresses.
     pub(super) fn load(
         storage: Arc<dyn Storage>,
         me: &mut NodeInfo,

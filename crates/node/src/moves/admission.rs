@@ -89,7 +89,9 @@ impl Admission {
             () = until_set_aside(core) => {
                 Some("this node has missed a decided garbage collection round")
             }
-            () = confirm(core) => is_given_up(core).then_some("an operator has given up the writes of this node"),
+            () = confirm(core) => {
+                is_given_up(core).then_some("an operator has given up the writes of this node")
+            }
         };
         let storage = &*core.replica.storage;
         let noted = if let Some(cause) = useless {
