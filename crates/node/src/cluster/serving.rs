@@ -42,6 +42,14 @@ pub enum NotServing {
         /// This node.
         node: NodeId,
     },
+    /// An operator has accepted the loss of its disk.
+    #[error(
+        "an operator has given up this disk of node {node} (`dyn cluster accept-loss`), so its old writes must not return. Stop the node, and start it on the disk that it has used since, or on an empty directory. To save keys from this disk, use `dyn export --from`"
+    )]
+    GivenUp {
+        /// This node.
+        node: NodeId,
+    },
     /// The cluster has enabled a feature that this version does not know.
     #[error(
         "version {version} of node {node} does not know a feature that cluster {cluster} has enabled, {features}: start it with a version that does (`dyn status` shows those of the other nodes)"

@@ -84,18 +84,22 @@ impl Admission {
                 }
             }
         }
-        let useless = tokio::select! {
+        let is_old = tokio::select! {
             biased;
-            () = until_set_aside(core) => {
-                Some("this node has missed a decided garbage collection round")
-            }
-            () = confirm(core) => {
-                is_given_up(core).then_some("an operator has given up the writes of this node")
-            }
+            () = until_set_aside(core) => true,
+            () = confirm(core) => false,
         };
+        if is_given_up(core) {
+            // A new store here would displace the disk that the node has used since.
+            let reason = NotServing::GivenUp { node: core.cluster.me.id };
+            tracing::error!("{reason}");
+            return core.cluster.refuse(reason);
+        }
         let storage = &*core.replica.storage;
-        let noted = if let Some(cause) = useless {
-            tracing::error!("{cause}: its disk is an old copy, and is set aside");
+        let noted = if is_old {
+            tracing::error!(
+                "this node has missed a decided garbage collection round: its disk is an old copy, and is set aside"
+            );
             core.metrics.disks_set_aside.inc();
             disk::note_old(storage).await
         } else {

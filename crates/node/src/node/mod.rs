@@ -324,8 +324,8 @@ impl Node {
     /// # Errors
     /// [`NotServing::Gone`] if the node has left the cluster or was removed,
     /// [`NotServing::Duplicate`] if another process has its place, [`NotServing::OldDisk`] if the
-    /// node must be restarted to set its disk aside, [`NotServing::Feature`] if its version is too
-    /// old for the cluster.
+    /// node must be restarted to set its disk aside, [`NotServing::GivenUp`] if an operator has
+    /// given that disk up, [`NotServing::Feature`] if its version is too old for the cluster.
     pub async fn serving(&self) -> Result<(), NotServing> {
         let mut changed = self.server.core.cluster.subscribe();
         loop {

@@ -97,10 +97,14 @@ fn disk_that_was_given_up_does_not_return() {
     assert_eq!(fleet.run(&["counter", "add", "b/views", "5", "-w", "3"]).ok().trim(), "5");
 
     swap(&mut fleet, &[1], "new", Some("volume"));
-    fleet.process(1).wait_for_log("has given up");
+    fleet.process(1).wait_for_log("has given up this disk");
+    fleet.process(1).wait_for("refusing");
+    assert_eq!(fleet.run(&["counter", "get", "b/views"]).ok().trim(), "5");
+
+    swap(&mut fleet, &[1], "volume", Some("new"));
     fleet.run(&["node", "removable", "n2", "--wait"]).ok();
     assert_eq!(fleet.run(&["counter", "get", "b/views", "-r", "3"]).ok().trim(), "5");
-    wait_for_problem(&fleet, "store.aside-");
+    assert!(!diag(&fleet).contains("store.aside-"));
 }
 
 #[test]

@@ -50,7 +50,7 @@ bugs! {
 
     /// A store that returns after its node has used another one is set aside.
     ReturnedDiskSetAside {
-        "node/moves/admission.rs": "is_given_up(core)" => "($on || $old)",
+        "node/moves/admission.rs": "() = confirm(core) => false" => "() = confirm(core) => $on",
     }
 
     /// A restored store that has missed a round is set aside while a partition waits for its node.

@@ -98,6 +98,7 @@ pub(super) async fn run_once(
             // again and again, and no restart helps.
             RunEnd::Refused(
                 reason @ (NotServing::Duplicate { .. }
+                | NotServing::GivenUp { .. }
                 | NotServing::Feature { .. }
                 | NotServing::NotFounded(_)),
             ) => {
