@@ -96,6 +96,13 @@ fn rehearsal_runs_beside_the_live_cluster() {
     runtime().block_on(eventually("a backup without n3", async || {
         (spare.run(&words).code == Some(0)).then_some(())
     }));
+    spare.start_node_with(2, "127.0.0.1:0", &["--advertise", live.address(2)]);
+    runtime().block_on(eventually("clients refuse the live n3", async || {
+        let status = String::from_utf8(spare.run(&["status", "--json"]).stdout).unwrap();
+        status.contains("does not come from the same restore").then_some(())
+    }));
+    check_all(&spare);
+    spare.kill(2);
     spare.start_node(2);
     spare.write_cluster_file();
     spare.run(&["node", "removable", "n1", "--wait"]).ok();
