@@ -201,8 +201,12 @@ impl RevocationList {
             if let Some(Err(reason)) = trusted.map(|it| it.verify(&credential.chain.0)) {
                 return reason;
             }
-            let left = credential.time_left().unwrap_or_default();
-            let _ = timeout(left.min(CLOCK_CHECK), changed).await;
+            let next_check = || credential.time_left().unwrap_or_default().min(CLOCK_CHECK);
+            while timeout(next_check(), changed.as_mut()).await.is_err() {
+                if let Err(reason) = self.check(credential) {
+                    return reason;
+                }
+            }
         }
     }
 
