@@ -45,11 +45,16 @@ pub(crate) const STALL_TIME: Duration = Duration::from_secs(30);
 /// How long a request waits for memory before it is refused.
 const MEMORY_TIME: Duration = Duration::from_secs(1);
 
+/// Any number of messages up to this length may wait for memory.
+const SMALL_MESSAGE_BYTES: usize = 16 * 1024;
+
 /// A number of bytes that requests and answers share.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     kib: Arc<Semaphore>,
     kib_max: u32,
+    /// For the large messages that wait for `kib`. Their values are in memory already.
+    waiting_kib: Arc<Semaphore>,
 }
 
 /// A part of the budget with several owners.
@@ -79,7 +84,8 @@ impl AsRef<[u8]> for Held {
 impl Budget {
     pub(crate) fn new(bytes: usize) -> Budget {
         let kib_max = u32::try_from(bytes / 1024).unwrap_or(u32::MAX).clamp(1, 1 << 28);
-        Budget { kib: Arc::new(Semaphore::new(kib_max as usize)), kib_max }
+        let semaphore = || Arc::new(Semaphore::new(kib_max as usize));
+        Budget { kib: semaphore(), kib_max, waiting_kib: semaphore() }
     }
 
     /// The bytes in use.
@@ -110,12 +116,29 @@ impl Budget {
         u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(self.kib_max)
     }
 
+    /// Waits for `bytes` for a message whose values take `value_bytes` meanwhile. Refuses at once
+    /// if the waiting values would exceed the budget.
+    async fn reserve_message(
+        &self,
+        bytes: usize,
+        value_bytes: usize,
+    ) -> Result<OwnedSemaphorePermit, Problem> {
+        let kib = if value_bytes > SMALL_MESSAGE_BYTES { self.kib_of(value_bytes) } else { 0 };
+        let _waiting = self.waiting_kib.try_acquire_many(kib).map_err(|_| no_memory())?;
+        self.reserve(bytes).await
+    }
+
+    /// Like [`reserve`](Budget::reserve), for bytes that are in memory already.
+    pub(crate) async fn reserve_used(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
+        self.reserve_message(bytes, bytes).await
+    }
+
     /// Waits for the memory of the values of an answer.
     pub(crate) async fn reserve_values(
         &self,
         fetched: &Fetched,
     ) -> Result<OwnedSemaphorePermit, Problem> {
-        self.reserve(fetched.siblings.iter().map(|sibling| sibling.value.len()).sum()).await
+        self.reserve_used(value_bytes(fetched)).await
     }
 
     /// Waits for the memory of an answer as JSON. Call it before building the text.
@@ -123,14 +146,18 @@ impl Budget {
         &self,
         fetched: &Fetched,
     ) -> Result<OwnedSemaphorePermit, Problem> {
-        self.reserve(json::fetched_bytes(fetched)).await
+        self.reserve_message(json::fetched_bytes(fetched), value_bytes(fetched)).await
     }
 
     /// Counts bytes against the budget until they have been sent.
     pub(crate) async fn hold(&self, bytes: Bytes) -> Result<Bytes, Problem> {
-        let part = self.reserve(bytes.len()).await?;
+        let part = self.reserve_used(bytes.len()).await?;
         Ok(held(bytes, part))
     }
+}
+
+fn value_bytes(fetched: &Fetched) -> usize {
+    fetched.siblings.iter().map(|sibling| sibling.value.len()).sum()
 }
 
 fn no_memory() -> Problem {
@@ -198,6 +225,8 @@ pub(crate) async fn read_body(
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -214,6 +243,19 @@ mod tests {
         assert_eq!(budget.used(), 5 * 1024);
         drop(copy);
         assert!(budget.reserve(1 << 30).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_answers_have_a_limit() {
+        let budget = Budget::new(100 * 1024);
+        let hold = |kib: usize| budget.hold(vec![7; kib * 1024].into());
+        let sent = hold(100).await.unwrap();
+        let mut waiting = std::pin::pin!(hold(60));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert_eq!(hold(60).now_or_never().unwrap().unwrap_err().code, "overloaded");
+        assert!(hold(1).now_or_never().is_none(), "a small answer may wait");
+        drop(sent);
+        assert!(waiting.await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]

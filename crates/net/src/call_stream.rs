@@ -10,6 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use quinn::SendStream;
 use tokio::sync::Notify;
 
+use crate::budget::Reservation;
 use crate::call_error::CallError;
 use crate::calls::{BeginError, CallProgress, Calls, Reply};
 use crate::options::Options;
@@ -55,7 +56,9 @@ impl CallStream {
             Ok(answer) => {
                 pending.id = None;
                 // The stream's tasks always send an answer or an error, unless their runtime ends.
-                answer.unwrap_or_else(|_| Err(self.lost("its runtime has shut down")))
+                let (frame, _room) =
+                    answer.map_err(|_| self.lost("its runtime has shut down"))??;
+                Ok(frame)
             }
             Err(_) => Err(pending.timed_out(timeout)),
         }
@@ -110,13 +113,13 @@ impl CallStream {
     }
 
     /// Passes an answer directly to its caller.
-    pub(crate) fn pass_answer(&self, id: u64, frame: Frame) {
+    pub(crate) fn pass_answer(&self, id: u64, frame: Frame, room: Option<Reservation>) {
         self.show_life();
         // Waking another thread takes a system call, which must not hold up the other callers.
         let caller = self.calls().end(id);
         if let Some(caller) = caller {
             // Fails if the caller has just left.
-            let _ = caller.send(Ok(frame));
+            let _ = caller.send(Ok((frame, room)));
         }
     }
 

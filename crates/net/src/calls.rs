@@ -10,6 +10,7 @@ use bytes::Bytes;
 use dynkv_proto::{Clock, Frame, kinds};
 use tokio::sync::oneshot;
 
+use crate::budget::Reservation;
 use crate::call_error::CallError;
 use crate::wire::Batch;
 
@@ -24,16 +25,21 @@ pub(crate) fn probe() -> Frame {
     Frame::new(&Clock { partition: 0 }, Bytes::new())
 }
 
+/// An answer. One from a node in this process keeps its room there until the caller takes it.
+type Answer = (Frame, Option<Reservation>);
+
 /// Receives the answer or the error of a call.
-pub(crate) type Reply = oneshot::Receiver<Result<Frame, CallError>>;
+pub(crate) type Reply = oneshot::Receiver<Result<Answer, CallError>>;
+
+type Caller = oneshot::Sender<Result<Answer, CallError>>;
 
 #[derive(Debug)]
 enum State {
     Free,
     /// Not sent yet. The caller can still withdraw the request.
-    Queued(Frame, oneshot::Sender<Result<Frame, CallError>>),
+    Queued(Frame, Caller),
     /// Passed to QUIC, at least in part, or taken directly. The peer may have acted on the request.
-    Sent(oneshot::Sender<Result<Frame, CallError>>),
+    Sent(Caller),
 }
 
 #[derive(Debug)]
@@ -171,12 +177,12 @@ impl Calls {
     pub(crate) fn complete(&mut self, id: u64, frame: Frame) {
         if let Some(sender) = self.end(id) {
             // Fails if the caller has just left.
-            let _ = sender.send(Ok(frame));
+            let _ = sender.send(Ok((frame, None)));
         }
     }
 
     /// Ends a call that has an answer. Returns the sender to its caller, if the caller still waits.
-    pub(crate) fn end(&mut self, id: u64) -> Option<oneshot::Sender<Result<Frame, CallError>>> {
+    pub(crate) fn end(&mut self, id: u64) -> Option<Caller> {
         // An answer to a request that is still queued is invalid, and ignored.
         matches!(slot_of(&self.slots, id)?.state, State::Sent(_)).then(|| self.release(id))?
     }
@@ -223,7 +229,7 @@ impl Calls {
     }
 
     /// Frees the slot of a call and returns the sender to its caller, unless the call is over.
-    fn release(&mut self, id: u64) -> Option<oneshot::Sender<Result<Frame, CallError>>> {
+    fn release(&mut self, id: u64) -> Option<Caller> {
         let slot = slot_of_mut(&mut self.slots, id)?;
         let sender = match std::mem::replace(&mut slot.state, State::Free) {
             State::Free => return None,
@@ -366,7 +372,7 @@ mod tests {
                     if open.get(&number).is_some_and(|call| call.sent) {
                         let mut call = open.remove(&number).expect("just seen");
                         prop_assert_eq!(
-                            call.reply.try_recv().unwrap().unwrap().kind,
+                            call.reply.try_recv().unwrap().unwrap().0.kind,
                             number as u16
                         );
                     }
@@ -395,10 +401,16 @@ mod tests {
                     for (number, mut call) in std::mem::take(&mut open) {
                         match call.sent {
                             false => {
-                                prop_assert_eq!(call.reply.try_recv().unwrap(), Err(not_sent()));
+                                prop_assert_eq!(
+                                    call.reply.try_recv().unwrap().unwrap_err(),
+                                    not_sent()
+                                );
                             }
                             true if all => {
-                                prop_assert_eq!(call.reply.try_recv().unwrap(), Err(lost()));
+                                prop_assert_eq!(
+                                    call.reply.try_recv().unwrap().unwrap_err(),
+                                    lost()
+                                );
                             }
                             true => {
                                 open.insert(number, call);
@@ -409,7 +421,10 @@ mod tests {
             }
             // No other call was answered.
             for call in open.values_mut() {
-                prop_assert_eq!(call.reply.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+                prop_assert_eq!(
+                    call.reply.try_recv().unwrap_err(),
+                    oneshot::error::TryRecvError::Empty
+                );
             }
         }
         Ok(())

@@ -527,10 +527,12 @@ impl RequestStream {
             }
             for (id, frame, reservation) in taken.drain(..) {
                 match self.direct.get() {
-                    Some(caller) => caller.pass_answer(id, frame),
-                    None => batch.push(id, frame),
+                    Some(caller) => caller.pass_answer(id, frame, reservation),
+                    None => {
+                        batch.push(id, frame);
+                        reservations.extend(reservation);
+                    }
                 }
-                reservations.extend(reservation);
             }
             if !batch.is_empty() {
                 send.write_all_chunks(batch.chunks()).await?;

@@ -68,7 +68,7 @@ impl Operation {
                     // The value is in memory already, but must not pile up.
                     let bytes = write.value.as_ref().map_or(0, |value| value.bytes.len());
                     let bytes = if memory.is_some() { 0 } else { bytes };
-                    let _part = gateway.budget.reserve(bytes).await?;
+                    let _part = gateway.budget.reserve_used(bytes).await?;
                     let address = write.address.clone();
                     Ok(Ended::Written(address, write.run(&gateway.client).await?))
                 }

@@ -9,6 +9,7 @@ mod answer;
 mod forward;
 mod list;
 mod messages;
+mod queue;
 mod quorum;
 mod read;
 mod request;
@@ -29,10 +30,11 @@ use tracing::Instrument;
 use crate::{
     coordinator::{
         answer::Answer,
+        queue::Queues,
         request::{Context, Envelope, Target, failure},
         scope::Demand,
         trace::Trace,
-        write::{condition, map, queue::WriteQueue},
+        write::{condition, map},
     },
     core::Core,
     replica::put_ids::RETRY_WINDOW,
@@ -47,16 +49,13 @@ pub(crate) struct Coordinator {
     core: Arc<Core>,
     /// One permit per request in progress.
     requests: Arc<Semaphore>,
-    write_queue: Arc<WriteQueue>,
+    queues: Arc<Queues>,
 }
 
 impl Coordinator {
     pub(crate) fn new(core: Arc<Core>) -> Coordinator {
-        Coordinator {
-            core,
-            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
-            write_queue: Arc::new(WriteQueue::new()),
-        }
+        let queues = Arc::new(Queues::new(core.peers.request_bytes().max));
+        Coordinator { core, requests: Arc::new(Semaphore::new(REQUESTS_MAX)), queues }
     }
 
     /// Waits until no request is in progress. After that, new ones are refused.
@@ -106,7 +105,7 @@ impl Coordinator {
             homes_read: 0,
             overtaken_at: None,
             bases: Vec::new(),
-            write_queue: self.write_queue.clone(),
+            queues: self.queues.clone(),
             trace,
         };
         context.apply_defaults(envelope.bucket);

@@ -16,11 +16,8 @@ use tracing::Span;
 use crate::{
     cluster::View,
     coordinator::{
-        answer::Answer,
-        quorum::Quorum,
-        scope::Demand,
-        trace::Trace,
-        write::{own_copy::Basis, queue::WriteQueue},
+        answer::Answer, queue::Queues, quorum::Quorum, scope::Demand, trace::Trace,
+        write::own_copy::Basis,
     },
     core::{
         Core,
@@ -128,8 +125,8 @@ pub(crate) struct Context {
     pub(crate) overtaken_at: Option<Instant>,
     /// The results of such reads, and the states with an earlier attempt of the write.
     pub(crate) bases: Vec<Basis>,
-    /// Where puts wait until this node has time for them.
-    pub(crate) write_queue: Arc<WriteQueue>,
+    /// Where requests wait until this node has time for them.
+    pub(crate) queues: Arc<Queues>,
     /// The steps of the request, if the client wants to see them.
     pub(crate) trace: Trace,
 }

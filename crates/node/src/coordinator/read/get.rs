@@ -10,6 +10,7 @@ use dynkv_proto::{BucketProperties, Content, Get};
 use crate::{
     coordinator::{
         answer::Answer,
+        queue::{allows_long_values, stored_bytes},
         quorum::Need,
         read::{Missed, Read},
         request::{
@@ -35,8 +36,15 @@ pub(crate) async fn get(core: Arc<Core>, mut context: Context, request: Get, ans
         Err(failure) => return answer.failed(&failure),
     };
     let need = read_quorum(&properties);
+    let bytes = match allows_long_values(&context) {
+        true => Box::pin(stored_bytes(&core, &context, &key)).await,
+        false => 0,
+    };
     loop {
-        let mut read = Read::new(&core, &context, &key, need);
+        let mut read = match Read::of_get(&core, &context, &key, need, bytes).await {
+            Ok(read) => read,
+            Err(failure) => return answer.failed(&failure),
+        };
         match read.until_met().await {
             Ok(()) => {
                 read.note_outcome();

@@ -8,6 +8,7 @@ pub(super) mod get;
 pub(super) mod merged;
 pub(super) mod promises;
 mod repair;
+mod turn;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -30,6 +31,7 @@ use crate::{
             facts::Situation,
             merged::{MergedRead, ReplicaState},
             promises::PromiseRound,
+            turn::Turn,
         },
         request::{Context, FOLLOW_PAUSE},
     },
@@ -106,6 +108,7 @@ pub(super) struct Read<'a> {
     core: &'a Core,
     context: &'a Context,
     key: &'a Key,
+    need: Need,
     conflict: Conflict,
     decisions: Decisions<'a, NodeId>,
     /// Whether a fallback held a state.
@@ -119,6 +122,7 @@ pub(super) struct Read<'a> {
     fastest: Option<NodeId>,
     /// The ballot for which the home replicas are asked for promises, too.
     round: Option<&'a PromiseRound>,
+    turn: Turn<'a>,
 }
 
 impl<'a> Read<'a> {
@@ -153,6 +157,7 @@ impl<'a> Read<'a> {
             core,
             context,
             key,
+            need,
             conflict: context.properties.conflict,
             decisions: Decisions::new(goal, context.quorum(need, false), own, &others),
             from_fallback: false,
@@ -162,6 +167,7 @@ impl<'a> Read<'a> {
             merged: MergedRead::new(context.properties.conflict),
             fastest: None,
             round,
+            turn: Turn::default(),
         };
         // Checked before the state is read: the node may be sealed in between.
         let reading = core.partitions.begin_own_read(key.partition.0);
@@ -196,6 +202,7 @@ impl<'a> Read<'a> {
                 && let ReplicaAnswer::State(Some(copy)) = answer
                 && let Ok(digest) = copy.digest()
             {
+                self.turn.note(copy.bytes.len());
                 self.merged.set_own(digest, std::mem::take(&mut copy.state));
                 *answer = ReplicaAnswer::Same;
             }
@@ -211,6 +218,7 @@ impl<'a> Read<'a> {
     /// Reads this node's copy.
     fn read_own(&mut self, place: &Place) -> Result<(), StorageError> {
         if let Some(own) = self.core.replica.get(self.key, place, self.conflict)? {
+            self.turn.note(own.bytes.len());
             self.merged.set_own(own.digest, own.state);
         }
         Ok(())
@@ -304,9 +312,21 @@ impl<'a> Read<'a> {
 
     /// Asks other nodes and takes their answers, until they suffice or cannot suffice any more.
     pub(super) async fn until_met(&mut self) -> Result<(), Missed> {
+        while !self.until_met_in_turn().await? {
+            // Boxed, so that the future of a plain get stays small.
+            Box::pin(self.start_over_in_turn()).await.map_err(Missed::Failed)?;
+        }
+        Ok(())
+    }
+
+    /// Returns `false` instead of waiting for answers, if the read must wait for its turn.
+    async fn until_met_in_turn(&mut self) -> Result<bool, Missed> {
         if std::mem::take(&mut self.awaits_own) {
             // Boxed, so that the future of a plain get stays small.
             Box::pin(self.wait_for_own()).await;
+        }
+        if !self.turn.is_granted() {
+            return Ok(false);
         }
         while let Some(contact) = self.decide(|it, facts| it.next_at_start(facts)) {
             self.ask(contact);
@@ -318,8 +338,9 @@ impl<'a> Read<'a> {
                     self.ask(contact);
                     continue;
                 }
+                Step::Wait(_) if !self.turn.is_granted() => return Ok(false),
                 Step::Wait(until) => until,
-                Step::Done => return Ok(()),
+                Step::Done => return Ok(true),
                 Step::StartOver => return Err(Missed::Sealed(self.sealed())),
                 Step::Fail => break self.missed(FailureCode::Quorum),
                 Step::TimeOut => break self.missed(FailureCode::Timeout),
@@ -362,6 +383,7 @@ impl<'a> Read<'a> {
                 ReplicaAnswer::State(None) => (None, None),
                 ReplicaAnswer::State(Some(incoming)) => {
                     let digest = incoming.digest().map_err(|error| error.to_string())?;
+                    self.turn.note(incoming.bytes.len());
                     (Some(digest), Some(incoming.state))
                 }
             };

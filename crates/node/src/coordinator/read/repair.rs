@@ -52,7 +52,9 @@ impl Read<'_> {
 
     /// Waits for slower replicas, then writes the merged state to all that hold a different one.
     pub(super) async fn repair(&mut self) {
-        if !self.answers.is_empty() {
+        // A large get would keep its memory, or the next one waiting, for a replica that hangs.
+        let is_large = self.turn.end();
+        if !is_large && !self.answers.is_empty() {
             self.take_stragglers(self.context.deadline.min(Instant::now() + STRAGGLERS)).await;
         }
         if let Some((encoded, behind)) = self.behind() {

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::{
     coordinator::{
         answer::Answer,
+        queue::{overloaded, stored_bytes},
         read::{Missed, Read, get::read_quorum, merged::MergedRead, promises::PromiseRound},
         request::{
             Context, cluster_time, effective_properties, failure, follow_members, unknown,
@@ -26,9 +27,7 @@ use crate::{
             Unwritten, Written, acknowledge,
             catch_up::store_read,
             check::Write,
-            count_record,
             late::check_not_late,
-            overloaded,
             replicate::{Claims, LATE_MIN, late_after},
             retry::{Earlier, find_earlier_attempts, refusal},
             write_locally,
@@ -98,10 +97,10 @@ pub(crate) async fn lead(core: &Core, mut context: Context, write: &mut Write, a
 impl Leader<'_> {
     /// Decides the write, and answers.
     async fn run(mut self, mut answer: Answer) {
-        let (core, write_queue) = (self.core, self.context.write_queue.clone());
+        let (core, queues) = (self.core, self.context.queues.clone());
         let queue = core.replica.promises.queue(self.write.key.position);
         let Ok(lock) = timeout(self.context.time_left() / 2, queue.lock_owned()).await else {
-            return answer.failed(&overloaded(core, &self.context));
+            return answer.failed(&overloaded(core, &self.context, "puts"));
         };
         // Otherwise each waiting write would find out in turn that this node is cut off.
         if lock.is_some_and(|missed_at| missed_at > answer.arrived) {
@@ -114,9 +113,9 @@ impl Leader<'_> {
         answer.hold(lock);
         // The write before it may have waited for a move. A ballot for the former replicas is vain.
         follow_members(core, &mut self.context, self.write.key.partition);
-        count_record(core, self.write).await;
-        let Some(permit) = write_queue.enter(self.write.bytes, self.context.deadline).await else {
-            return answer.failed(&overloaded(core, &self.context));
+        let bytes = self.write.bytes.max(stored_bytes(core, &self.context, &self.write.key).await);
+        let Some(permit) = queues.writes.enter(bytes, self.context.deadline).await else {
+            return answer.failed(&overloaded(core, &self.context, "puts"));
         };
         match self.propose().await {
             Ok((written, confirmed)) => {
@@ -307,7 +306,7 @@ impl Leader<'_> {
             match write_locally(core, context, write, earlier.is_uncertain).await {
                 Ok(written) => Ok(Some(written)),
                 Err(Unwritten::Failed(failure)) => Err(failure),
-                Err(Unwritten::Large(_)) => Err(overloaded(core, context)),
+                Err(Unwritten::Large(_)) => Err(overloaded(core, context, "puts")),
             }
         };
         match (timeout_at(until, written).await, permit.revoke()) {

@@ -10,7 +10,6 @@ pub(super) mod map;
 mod once;
 pub(super) mod own_copy;
 pub(super) mod put;
-pub(super) mod queue;
 mod replicate;
 pub(super) mod reply;
 pub(super) mod retry;
@@ -18,25 +17,23 @@ mod send;
 mod sums;
 pub(super) mod touch;
 
-use std::time::Duration;
-
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use dynkv_state::{Conflict, Refusal};
 use tokio::{
     sync::{SemaphorePermit, oneshot},
-    time::{timeout, timeout_at},
+    time::timeout_at,
 };
 
 use crate::{
     coordinator::{
         answer::Answer,
+        queue::{covered_bytes, overloaded, stored_bytes},
         quorum::Need,
-        request::{Context, failure, unknown},
+        request::{Context, unknown},
         write::{
             catch_up::read_first,
             check::Write,
             late::check_not_late,
-            queue::covered_bytes,
             replicate::{Claims, LocalVersion, replicate},
             reply::PendingReply,
             retry::{find_earlier_attempts, refusal},
@@ -46,12 +43,9 @@ use crate::{
     replica::{ToWrite, WriteError, WrittenVersion, record::Place},
     support::{
         metrics::RequestOutcome,
-        storage::{Durability, Space, StorageError},
+        storage::{Durability, StorageError},
     },
 };
-
-/// How long a write waits for the length of its record.
-const LOOKUP_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// Carries out a write, and answers when enough replicas have it.
 pub(super) async fn coordinate(
@@ -60,20 +54,21 @@ pub(super) async fn coordinate(
     write: &mut Write,
     answer: Answer,
 ) {
-    let (me, write_queue) = (core.cluster.me.id, context.write_queue.clone());
+    let (me, queues) = (core.cluster.me.id, context.queues.clone());
     context.is_once = write.new.operation.is_once();
     context.has_one_life = write.new.changes_one_life();
     // The rare steps are boxed, so that the task of a plain put stays small.
     let written = async {
+        // A read holds the record in memory. Other writes learn its length from their transaction.
         if write.new.first_read().is_some() {
-            Box::pin(count_record(core, write)).await;
+            write.bytes = write.bytes.max(Box::pin(stored_bytes(core, &context, &write.key)).await);
         }
         let Write { key, quorum, new, .. } = write;
         if once::needs_partners(&context, quorum) {
             Box::pin(once::check_partners(core, &context, key)).await?;
         }
-        let permit = write_queue.enter(write.bytes, context.deadline).await;
-        let mut permit = permit.ok_or_else(|| overloaded(core, &context))?;
+        let permit = queues.writes.enter(write.bytes, context.deadline).await;
+        let mut permit = permit.ok_or_else(|| overloaded(core, &context, "puts"))?;
         let now = core.now();
         // A clock that is ahead must not let this write beat later ones. One that is behind must
         // not shorten the grace period of a tombstone.
@@ -105,8 +100,8 @@ pub(super) async fn coordinate(
                 Err(Unwritten::Large(bytes)) => {
                     // Writes that kept their permits could wait for each other.
                     drop(permit);
-                    let larger = write_queue.enter(bytes, context.deadline).await;
-                    permit = larger.ok_or_else(|| overloaded(core, &context))?;
+                    let larger = queues.writes.enter(bytes, context.deadline).await;
+                    permit = larger.ok_or_else(|| overloaded(core, &context, "puts"))?;
                     write.new.state_bytes_max = usize::MAX;
                 }
             }
@@ -117,18 +112,6 @@ pub(super) async fn coordinate(
             acknowledge(core, context, write, written, answer, permit, || {}).await;
         }
         Err(failure) => answer.failed(&failure),
-    }
-}
-
-/// Lets a write that begins with a read count as its stored record, because the read holds that in
-/// memory. Other writes save this lookup, and learn the length from their transaction.
-async fn count_record(core: &Core, write: &mut Write) {
-    let key = write.key.record.clone();
-    let length =
-        core.replica.read_without_delay(move |it| it.storage.value_length(Space::Records, &key));
-    // The read asks other replicas if this disk is slow or fails.
-    if let Ok(Ok(Some(bytes))) = timeout(LOOKUP_WAIT_MAX, length).await {
-        write.bytes = write.bytes.max(bytes as usize);
     }
 }
 
@@ -143,16 +126,6 @@ impl From<Failure> for Unwritten {
     fn from(failure: Failure) -> Unwritten {
         Unwritten::Failed(failure)
     }
-}
-
-/// The refusal of a write that has waited too long for its turn.
-fn overloaded(core: &Core, context: &Context) -> Failure {
-    core.metrics.requests_refused_overload.inc();
-    let message = format!(
-        "node {} has too many puts to finish this one in time: try again after a pause",
-        core.cluster.me.id
-    );
-    failure(&context.view, FailureCode::Overloaded, message)
 }
 
 /// A version that this node has added to its copy.
