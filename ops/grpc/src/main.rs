@@ -24,6 +24,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         .build_client(false)
         .build_transport(false)
+        .codec_path("crate::grpc::codec::CountingCodec")
         .emit_rerun_if_changed(false)
         .bytes(".")
         .btree_map(".")

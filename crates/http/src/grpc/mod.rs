@@ -1,5 +1,6 @@
 //! The gRPC interface, on the port of the HTTP interface.
 
+mod codec;
 mod convert;
 mod health;
 mod store;

@@ -67,7 +67,7 @@ impl Store {
         caller.check(Right::Write(&write.address.bucket))?;
         let bytes = write.value.as_ref().map_or(0, |value| value.bytes.len());
         let begun = Instant::now();
-        let _part = self.gateway.budget.reserve(bytes).await?;
+        let _part = self.gateway.budget.reserve_used(bytes).await?;
         let timeout = timeout.map(|limit| limit.saturating_sub(begun.elapsed()));
         let options = WriteOptions { timeout, times, ..write.options };
         let written = Write { options, ..write }.run(&self.gateway.client).await?;
@@ -95,7 +95,7 @@ impl Store {
 
     /// An answer that counts against the budget until it is sent.
     async fn held<T: Message>(&self, reply: T) -> Result<Response<T>, Status> {
-        let part = self.gateway.budget.reserve(reply.encoded_len()).await?;
+        let part = self.gateway.budget.reserve_used(reply.encoded_len()).await?;
         let mut response = Response::new(reply);
         response.extensions_mut().insert(Part::from(part));
         Ok(response)
@@ -111,7 +111,7 @@ impl Store {
         let mut change = Change::try_from(request.into_inner())?;
         change.options.times = times;
         caller.check(Right::Write(&change.address.bucket))?;
-        let _part = self.gateway.budget.reserve(bytes).await?;
+        let _part = self.gateway.budget.reserve_used(bytes).await?;
         change.options.timeout = timeout.map(|limit| limit.saturating_sub(begun.elapsed()));
         change.run(&self.gateway.client).await
     }
@@ -239,8 +239,10 @@ impl store_server::Store for Store {
     ) -> Result<Response<Self::BatchStream>, Status> {
         let (caller, deadline) = (caller(&request), deadline(request.metadata().as_ref()));
         let times = late::times(request.metadata().as_ref())?;
-        let memory = self.gateway.budget.reserve(request.get_ref().encoded_len()).await?;
-        let operations = request.into_inner().operations.into_iter().map(Operation::try_from);
+        let request = request.into_inner();
+        let bytes = request.encoded_len() + size_of_val(request.operations.as_slice());
+        let memory = self.gateway.budget.reserve_used(bytes).await?;
+        let operations = request.operations.into_iter().map(Operation::try_from);
         let operations = stream::iter(operations).boxed();
         let results =
             batch::run(self.gateway.clone(), caller, operations, times, Some(memory.into()));

@@ -150,6 +150,9 @@ async fn lists_and_batches_are_streams() {
         panic!("{results:?}");
     };
     assert_eq!((&code[..], *outcome), ("invalid", i32::from(Outcome::NotDone)));
+    let excess = BatchRequest { operations: vec![Operation::default(); 100_001] };
+    let refused = grpc.call::<BatchReply>("/dynkv.v1.Store/Batch", &[], &excess).await;
+    assert!(refused.code == 3 && refused.text("grpc-message").contains("100000"), "{refused:?}");
 
     let list =
         |limit, after| ListRequest { bucket: "b".into(), limit, after, ..Default::default() };
