@@ -20,11 +20,11 @@ from deletes import CELLS
 from disk import run
 from machines import Machines
 from nodes import ROOT
-from rewrites import REWRITES
+from rewrites import REWRITES, readers
 from scenes import SCENES
 
-#: These scenes take minutes, so they run on the first file system only.
-FULL_DISKS = {scene.name: scene for scene in (*CELLS, *REWRITES)}
+#: Most of these scenes take minutes, so they run on the first file system only.
+FULL_DISKS = {scene.name: scene for scene in (*CELLS, *REWRITES)} | {"readers": readers}
 KINDS = ("ext4", "xfs")
 PROGRAMS = ("cc", "fstrim", "ip", "setpriv", "unshare")
 CANNOT_RUN = 77

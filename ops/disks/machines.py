@@ -15,8 +15,7 @@ from nodes import Nodes
 
 WAIT_S = 120
 NODE_PORT, HTTP_PORT = 23000, 23480
-#: With little memory, a node flushes and merges often.
-OPTIONS = "--data-dir {node}/data --memory-bytes 256MiB --log warn"
+OPTIONS = "--data-dir {node}/data --log warn"
 
 
 class WrongError(RuntimeError):
@@ -45,6 +44,8 @@ class Machines(Nodes):
         self.kind = kind
         #: The size of new disks.
         self.disk_bytes = BYTES
+        #: The memory of new nodes. With little memory, a node flushes and merges often.
+        self.memory_mib = 256
         self.names: list[str] = []
         self.disks: dict[str, Disk] = {}
         #: The latest command of each process.
@@ -70,6 +71,10 @@ class Machines(Nodes):
             self.add_disk(node)
             self.listens[node] = f"{self.host}:{NODE_PORT + number}"
             self.start(node, f"--http {self.host}:{HTTP_PORT + number}")
+
+    def start(self, node: str, more: str = "", together: int = 1, dyn: Path | None = None) -> None:
+        """Starts a node with its limit of memory."""
+        super().start(node, f"--memory-bytes {self.memory_mib}MiB {more}", together, dyn)
 
     def found(self, count: int) -> None:
         """Founds a cluster in which every node has every key."""

@@ -1,17 +1,17 @@
-"""The scenes in which small requests and background work rewrite large records on full disks."""
+"""The scenes in which small requests and background work read or rewrite large records."""
 
+import http.client
 import re
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from machines import Machines, WrongError, value_of, wait
+from machines import HTTP_PORT, WAIT_S, Machines, WrongError, value_of, wait
 
 MIB = 1 << 20
 DISK_BYTES = 300 * MIB
-#: As in the options of the nodes.
-MEMORY_BYTES = 256 * MIB
 #: The values that are rewritten have at most so many bytes together, and so many keys.
 REWRITTEN_BYTES, REWRITTEN_KEYS = 112_000_000, 1200
 FILLER_BYTES = 100_000
@@ -20,13 +20,19 @@ CLIENTS, BURST_CLIENTS = 8, 400
 TOUCH_S = 15
 #: The time from the first round of garbage collection to the last.
 COLLECTION_S = 15
+#: The disks are full before the small siblings expire.
+EXPIRY_S = 40
+#: How long the full nodes may try to take the partitions of a node that leaves.
+LEAVE_S = 15
+SLOW_READERS = 900
 
 
 @dataclass(frozen=True)
 class Rewrites:
-    """Three full disks, with values of `size`."""
+    """Three full disks, with values of `size`. The memory is what the manual demands for those."""
 
     size: int
+    memory_mib: int = 256
 
     @property
     def name(self) -> str:
@@ -35,7 +41,7 @@ class Rewrites:
 
     def __call__(self, machines: Machines, _is_short: bool) -> str:
         """No store fails, deletes and small touches go on, and no node exceeds its memory."""
-        machines.disk_bytes = DISK_BYTES
+        machines.disk_bytes, machines.memory_mib = DISK_BYTES, self.memory_mib
         machines.found(3)
         machines.run("bucket set disks ttl=1d value_bytes_max=16MiB")
         keys = write(machines, self.size, min(REWRITTEN_BYTES // self.size, REWRITTEN_KEYS))
@@ -44,13 +50,16 @@ class Rewrites:
         machines.boot()
         for key in keys:
             succeed(machines, "PUT", f"{key}?w=3", value_of(key, self.size))
+        for key in keys[::2]:
+            succeed(machines, "PUT", f"{key}?blind&ttl={EXPIRY_S}s", b"a small sibling")
+        expiry = time.monotonic() + EXPIRY_S
         spare = write(machines, SESSION_BYTES, 8)
         fill(machines)
 
         machines.run("bucket set disks grace_ms=1s")
         wait("garbage collection", lambda: has_collected(machines))
-        time.sleep(COLLECTION_S)
-        check(machines, spare, "garbage collection")
+        time.sleep(max(0, expiry - time.monotonic()) + COLLECTION_S)
+        check(machines, spare, "garbage collection and expiry")
         touches = touch(machines, keys, CLIENTS, TOUCH_S)
         check(machines, spare, "touches")
         touch(machines, keys, BURST_CLIENTS, 0)
@@ -61,9 +70,36 @@ class Rewrites:
         machines.spawn("n3", machines.commands["n3"])
         machines.event("n3", "serving")
         machines.run("repair start --wait", (0, 3, 5), timeout_s=300)
-        peak_bytes = check(machines, spare, "repairs")
+        check(machines, spare, "repairs")
+        change(machines, keys[:2], self.size)
+        check(machines, spare, "puts and deletes")
+        move(machines)
+        peak_mib = check(machines, spare, "moves")
         machines.check()
-        return f"touches: {touches}, peak memory: {peak_bytes // MIB} MiB"
+        return f"touches: {touches}, peak memory: {peak_mib} MiB"
+
+
+def readers(machines: Machines, _is_short: bool) -> str:
+    """Many clients get two siblings of 500 KB as JSON, and begin to read late."""
+    machines.found(3)
+    for letter in (b"a", b"b"):
+        succeed(machines, "PUT", "siblings?blind", letter * 500_000)
+    links = [
+        http.client.HTTPSConnection(machines.host, HTTP_PORT, context=machines.tls, timeout=WAIT_S)
+        for _ in range(SLOW_READERS)
+    ]
+    for link in links:
+        link.connect()
+    for link in links:
+        link.request("GET", "/v1/kv/disks/siblings", headers=machines.headers)
+    time.sleep(2)
+    statuses: Counter[int] = Counter()
+    for link in links:
+        statuses[link.getresponse().status] += 1
+        link.close()
+    if not statuses[300]:
+        raise WrongError(f"no client has got the siblings: {statuses}")
+    return f"answers: {statuses[300]}, peak memory: {check_memory(machines, 'the gets')} MiB"
 
 
 def succeed(machines: Machines, method: str, path: str, body: bytes | None = None) -> None:
@@ -108,8 +144,32 @@ def touch(machines: Machines, keys: list[int], clients: int, seconds: float) -> 
         return sum(pool.map(client, range(clients)))
 
 
+def change(machines: Machines, keys: list[int], size: int) -> None:
+    """Lets several clients try each kind of put on some keys at once, and deletes the keys."""
+    for key in keys:
+        del machines.acknowledged[key]
+        puts = [(f"{key}?blind", b"a small sibling"), (str(key), value_of(key, size))] * CLIENTS
+        with ThreadPoolExecutor(len(puts)) as pool:
+            list(pool.map(lambda put: machines.ask("PUT", *put), puts))
+        succeed(machines, "DELETE", str(key))
+
+
+def move(machines: Machines) -> None:
+    """Lets a node join, fills the room that the others gain, and lets it try to leave."""
+    machines.add_disk("n4")
+    machines.start("n4", "--join")
+    machines.event("n4", "serving")
+    machines.names.append("n4")
+    machines.run("node removable n4 --wait", timeout_s=300)
+    fill(machines)
+    plan = machines.run("cluster plan --leave n4")
+    machines.run(plan[plan.index("cluster apply") :].splitlines()[0])
+    time.sleep(LEAVE_S)
+    machines.names.remove("n4")
+
+
 def check(machines: Machines, spare: list[int], after: str) -> int:
-    """Touches a spare key and deletes it. Returns the most memory that a node has had."""
+    """Touches a spare key and deletes it. Returns the most memory that a node has had, in MiB."""
     if machines.failures():
         raise WrongError(f"after {after}, a store has failed")
     key = spare.pop()
@@ -117,10 +177,16 @@ def check(machines: Machines, spare: list[int], after: str) -> int:
     del machines.acknowledged[key]
     if (answer := machines.ask("DELETE", str(key)))[0] != 200:
         raise WrongError(f"after {after}, a delete has failed: {answer}")
-    peak = max(peak_bytes(process.pid) for process in machines.processes.values())
-    if peak > MEMORY_BYTES:
-        raise WrongError(f"after {after}, a node has had {peak // MIB} MiB")
-    return peak
+    return check_memory(machines, after)
+
+
+def check_memory(machines: Machines, after: str) -> int:
+    """Returns the most memory that a node has had, in MiB."""
+    running = [process for process in machines.processes.values() if process.poll() is None]
+    peak_mib = max(peak_bytes(process.pid) for process in running) // MIB
+    if peak_mib > machines.memory_mib:
+        raise WrongError(f"after {after}, a node has had {peak_mib} MiB")
+    return peak_mib
 
 
 def peak_bytes(pid: int) -> int:
@@ -129,4 +195,4 @@ def peak_bytes(pid: int) -> int:
     return int(status.partition("VmHWM:")[2].split()[0]) * 1024
 
 
-REWRITES = (Rewrites(1000), Rewrites(100_000), Rewrites(1_000_000), Rewrites(16_000_000))
+REWRITES = (Rewrites(1000), Rewrites(100_000), Rewrites(1_000_000), Rewrites(16_000_000, 1024))
