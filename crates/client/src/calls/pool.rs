@@ -76,6 +76,8 @@ pub(crate) struct Pool {
     founding: OnceLock<FoundingId>,
     /// The restore that the client's cluster comes from, if any.
     restore: Mutex<Option<Restore>>,
+    /// The address at which each node was accepted last. A later restore there is followed.
+    accepted: Mutex<BTreeMap<NodeId, String>>,
 }
 
 impl Pool {
@@ -90,6 +92,7 @@ impl Pool {
             lost: Arc::default(),
             founding: OnceLock::new(),
             restore: Mutex::default(),
+            accepted: Mutex::default(),
         })
     }
 
@@ -98,7 +101,7 @@ impl Pool {
         self.founding.get_or_init(|| founding);
     }
 
-    /// Refuses nodes that do not come from this restore, unless they answer at a seed.
+    /// Refuses nodes that do not come from this restore, except at seeds and accepted addresses.
     pub(crate) fn set_restore(&self, restore: Option<Restore>) {
         *self.restore.lock() = restore;
     }
@@ -373,9 +376,14 @@ impl Pool {
         }
         let connection = connected.map_err(|error| error.to_string())?;
         self.check_founding(address, &connection)?;
-        let restore = self.restore.lock().clone();
-        if let (Some(restore), Expect::Node(_)) = (restore, expect) {
-            restore.check(address, &connection).await?;
+        if let Expect::Node(node) = expect
+            && self.accepted.lock().get(&node).is_none_or(|known| known != address)
+        {
+            let restore = self.restore.lock().clone();
+            if let Some(restore) = restore {
+                restore.check(address, &connection).await?;
+            }
+            self.accepted.lock().insert(node, address.to_owned());
         }
         Ok(connection)
     }

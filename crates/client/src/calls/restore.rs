@@ -1,7 +1,7 @@
 //! Keeps the clients of a restored cluster away from the cluster that the backup was made of.
 //!
 //! Both have the same founding and the same certificates, and a node of a rehearsal may still
-//! advertise its live address. Only the seeds decide to which of the two a client belongs.
+//! advertise its live address. So a client checks each further address that a node tells it.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ impl Restore {
             return Ok(());
         }
         Err(format!(
-            "{address} does not come from the same restore as this client's seeds: in a rehearsal, give each node its own address in `advertise`"
+            "{address} does not come from the same restore as the nodes that this client has used: in a rehearsal, give each node its own address in `advertise`. After another restore, start one of this client's seeds"
         ))
     }
 }
