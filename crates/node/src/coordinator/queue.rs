@@ -8,7 +8,10 @@
 //! its own bytes or with those of the record, whichever is more. A get counts with the longest
 //! state that it has read.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
 
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
 use tokio::{
@@ -47,12 +50,14 @@ pub(super) fn covered_bytes(bytes: usize) -> usize {
 pub(crate) struct Queues {
     pub(super) writes: Queue,
     pub(super) gets: Queue,
+    /// The latest length that was looked up. It stands in for one that the disk does not tell.
+    latest_bytes: AtomicUsize,
 }
 
 impl Queues {
     pub(super) fn new(request_bytes_max: usize) -> Queues {
         let gets = Queue::new(request_bytes_max / GET_FRACTION);
-        Queues { writes: Queue::new(WRITE_BYTES_MAX), gets }
+        Queues { writes: Queue::new(WRITE_BYTES_MAX), gets, latest_bytes: AtomicUsize::new(0) }
     }
 }
 
@@ -104,9 +109,14 @@ pub(super) async fn stored_bytes(core: &Core, context: &Context, key: &Key) -> u
     let length =
         core.replica.read_without_delay(move |it| it.storage.value_length(Space::Records, &key));
     // The read asks other replicas if this disk is slow or fails.
+    let latest = &context.queues.latest_bytes;
     match timeout(LOOKUP_WAIT_MAX, length).await {
-        Ok(Ok(bytes)) => bytes.unwrap_or(0) as usize,
-        _ if allows_long_values(context) => context.properties.value_bytes_max as usize,
+        Ok(Ok(bytes)) => {
+            let bytes = bytes.unwrap_or(0) as usize;
+            latest.store(bytes, Ordering::Relaxed);
+            bytes
+        }
+        _ if allows_long_values(context) => latest.load(Ordering::Relaxed),
         _ => 0,
     }
 }
