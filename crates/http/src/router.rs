@@ -537,7 +537,7 @@ async fn change(Path(change): Path<String>, Call { gateway, caller, parts, body 
 /// Checks the right of each operation when its line has been read.
 async fn many(Call { gateway, caller, parts, body }: Call) -> Answer {
     match parts.method {
-        Method::POST => lines::batch(gateway, caller, &parts, body),
+        Method::POST => lines::batch(gateway, caller, &parts, body).await,
         _ => Err(not_allowed("POST")),
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream};
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, EXPECT};
 use axum::http::request::Parts;
 use axum::http::{Response, StatusCode};
 use bytes::{Bytes, BytesMut};
@@ -18,6 +18,7 @@ use dynkv_client::proto::{DEFAULT_BUCKET, Lifetime, VALUE_BYTES_MAX, check_bucke
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use serde_json::{Number, Value, json};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use crate::access::Caller;
@@ -31,11 +32,14 @@ use crate::kv::list::NDJSON;
 use crate::kv::quorum;
 use crate::kv::read::{Purpose, ReadOptions};
 use crate::kv::write::{NewValue, Write, WriteOptions};
-use crate::limits::{BODY_TIME, held};
+use crate::limits::{BODY_TIME, Budget, held};
 use crate::problem::Problem;
 
 /// The longest line: a value in Base64, its key, and a long context.
 const LINE_BYTES_MAX: usize = VALUE_BYTES_MAX as usize / 3 * 4 + 1024 * 1024;
+
+/// An unfinished line counts against the budget in steps of this length, except for the first.
+const STEP_BYTES: usize = 64 * 1024;
 
 /// One line of a batch. Unknown members are refused, because ignoring them could lose data.
 #[derive(Debug, Default, Deserialize)]
@@ -166,19 +170,24 @@ fn is_blank(line: &[u8]) -> bool {
 /// The lines of a request's body.
 struct Lines {
     body: BodyDataStream,
+    budget: Budget,
     buffer: BytesMut,
+    /// The memory of the unfinished line, each of [`STEP_BYTES`].
+    steps: Vec<OwnedSemaphorePermit>,
     /// How much of the buffer contains no line break.
     searched: usize,
-    /// Whether the rest of a line that is too long is being discarded.
+    /// Whether the rest of a refused line is being discarded.
     skips: bool,
     is_ended: bool,
 }
 
 impl Lines {
-    fn new(body: Body) -> Lines {
+    fn new(body: Body, budget: Budget) -> Lines {
         Lines {
             body: body.into_data_stream(),
+            budget,
             buffer: BytesMut::new(),
+            steps: Vec::new(),
             searched: 0,
             skips: false,
             is_ended: false,
@@ -189,8 +198,7 @@ impl Lines {
     async fn next(&mut self) -> Option<Result<Bytes, Problem>> {
         loop {
             if let Some(at) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
-                let line = self.buffer.split_to(self.searched + at + 1).freeze();
-                self.searched = 0;
+                let line = self.take(self.searched + at + 1);
                 if std::mem::take(&mut self.skips) || is_blank(&line) {
                     continue;
                 }
@@ -198,41 +206,66 @@ impl Lines {
             }
             self.searched = self.buffer.len();
             if self.skips {
-                self.buffer.clear();
-                self.searched = 0;
-            } else if self.buffer.len() > LINE_BYTES_MAX {
+                self.take(self.buffer.len());
+            } else if let Err(problem) = self.count_line().await {
+                self.take(self.buffer.len());
                 self.skips = true;
-                return Some(Err(Problem::new(
-                    StatusCode::PAYLOAD_TOO_LARGE,
-                    "too_large",
-                    format!("the line is longer than {LINE_BYTES_MAX} bytes"),
-                    "Store less.",
-                )));
+                return Some(Err(problem));
             }
             if self.is_ended {
-                let line = std::mem::take(&mut self.buffer).freeze();
-                self.searched = 0;
+                let line = self.take(self.buffer.len());
                 return (!is_blank(&line)).then_some(Ok(line));
             }
-            match timeout(BODY_TIME, self.body.next()).await {
-                Ok(Some(Ok(chunk))) => self.buffer.extend_from_slice(&chunk),
-                Ok(None) => self.is_ended = true,
-                failed => {
-                    self.is_ended = true;
-                    self.buffer.clear();
-                    self.searched = 0;
-                    let reason = match failed {
-                        Ok(Some(Err(error))) => error.to_string(),
-                        _ => format!("nothing came for {} s", BODY_TIME.as_secs()),
-                    };
-                    return Some(Err(Problem::invalid(format!("the batch has no end: {reason}"))));
-                }
+            if let Err(problem) = self.receive().await {
+                return Some(Err(problem));
             }
         }
     }
+
+    /// Removes the first bytes of the buffer, and frees the memory that they have needed.
+    fn take(&mut self, length: usize) -> Bytes {
+        let line = self.buffer.split_to(length).freeze();
+        self.searched = 0;
+        if !std::mem::take(&mut self.steps).is_empty() {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
+        line
+    }
+
+    /// Checks the length of the unfinished line, and waits for its memory.
+    async fn count_line(&mut self) -> Result<(), Problem> {
+        if self.buffer.len() > LINE_BYTES_MAX {
+            let detail = format!("the line is longer than {LINE_BYTES_MAX} bytes");
+            let status = StatusCode::PAYLOAD_TOO_LARGE;
+            return Err(Problem::new(status, "too_large", detail, "Store less."));
+        }
+        while self.steps.len() < self.buffer.len() / STEP_BYTES {
+            self.steps.push(self.budget.reserve(STEP_BYTES).await?);
+        }
+        Ok(())
+    }
+
+    /// Adds the next part of the body to the buffer.
+    async fn receive(&mut self) -> Result<(), Problem> {
+        let reason = match timeout(BODY_TIME, self.body.next()).await {
+            Ok(Some(Ok(chunk))) => {
+                self.buffer.extend_from_slice(&chunk);
+                return Ok(());
+            }
+            Ok(None) => {
+                self.is_ended = true;
+                return Ok(());
+            }
+            Ok(Some(Err(error))) => error.to_string(),
+            Err(_) => format!("nothing came for {} s", BODY_TIME.as_secs()),
+        };
+        self.is_ended = true;
+        self.take(self.buffer.len());
+        Err(Problem::invalid(format!("the batch has no end: {reason}")))
+    }
 }
 
-pub(crate) fn batch(
+pub(crate) async fn batch(
     gateway: Arc<Inner>,
     caller: Caller,
     request: &Parts,
@@ -244,7 +277,12 @@ pub(crate) fn batch(
             "a batch takes no context or condition as a header: give each operation its \"context\"",
         ));
     }
-    let operations = stream::unfold(Some((Lines::new(body), true)), |state| async {
+    let mut lines = Lines::new(body, gateway.budget.clone());
+    if request.headers.contains_key(EXPECT) {
+        // Only a read before the answer sends `100 Continue`, for which curl waits a second.
+        lines.receive().await?;
+    }
+    let operations = stream::unfold(Some((lines, true)), |state| async {
         let (mut lines, is_first) = state?;
         let line = lines.next().await?;
         let first = line.as_ref().ok().filter(|_| is_first);
@@ -320,19 +358,32 @@ mod tests {
         assert!(parse(line.as_bytes()).is_ok());
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn lines_are_split_and_bounded() {
-        let chunks = ["a", "b\n\n", "\r\nc\nd", "", "e"];
-        let long = "x".repeat(LINE_BYTES_MAX / 2 + 1);
-        let chunks = chunks.into_iter().map(str::to_owned);
-        let all = chunks.chain(["\n".into(), long.clone(), long, "y\nlast".into()]);
-        let body = Body::from_stream(stream::iter(all.map(Ok::<_, Infallible>)));
-        let mut lines = Lines::new(body);
+    /// The lines of these chunks, or the codes of their problems.
+    async fn lines_of(chunks: Vec<String>, budget: &Budget) -> Vec<String> {
+        let body = Body::from_stream(stream::iter(chunks).map(Ok::<_, Infallible>));
+        let mut lines = Lines::new(body, budget.clone());
         let mut seen = Vec::new();
         while let Some(line) = lines.next().await {
             let line = line.map(|line| String::from_utf8_lossy(line.trim_ascii()).into_owned());
             seen.push(line.unwrap_or_else(|problem| problem.code.to_owned()));
+            assert_eq!(budget.used(), 0);
         }
+        seen
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lines_are_split_and_bounded() {
+        let long = "x".repeat(LINE_BYTES_MAX / 2 + 1);
+        let chunks = ["a", "b\n\n", "\r\nc\nd", "", "e", "\n", &long, &long, "y\nlast"];
+        let seen = lines_of(chunks.map(String::from).into(), &Budget::new(64 << 20)).await;
         assert_eq!(seen, ["ab", "c", "de", "too_large", "last"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unfinished_lines_need_memory() {
+        let half = "x".repeat(600_000);
+        let chunks = [&half, "\n", &half, &half, "\nlast"];
+        let seen = lines_of(chunks.map(String::from).into(), &Budget::new(1 << 20)).await;
+        assert!(seen == [&half, "overloaded", "last"]);
     }
 }
