@@ -87,7 +87,7 @@ pub(crate) enum ValueError {
     #[error("cannot read {what} ({source}): check the path and its permissions")]
     Read { what: String, source: io::Error },
     #[error(
-        "{what} is larger than bucket '{bucket}' allows, {} ({limit} bytes): store less, or raise the limit with `dyn bucket set {bucket} value_bytes_max=BYTES`",
+        "{what} is larger than bucket '{bucket}' allows, {} ({limit} bytes): store less, or raise the limit with `dyn bucket set {bucket} value_bytes_max=BYTES`, up to 16 MiB",
         bytes(*.limit)
     )]
     TooLarge { what: String, bucket: String, limit: u64 },

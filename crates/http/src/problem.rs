@@ -161,9 +161,11 @@ fn of_code(code: FailureCode) -> (StatusCode, &'static str, &'static str) {
     const READ_AGAIN: &str = "Read the key, and use the new context.";
     match code {
         FailureCode::Invalid => (S::BAD_REQUEST, "invalid", "Correct the request."),
-        FailureCode::TooLarge => {
-            (S::PAYLOAD_TOO_LARGE, "too_large", "Store less, or raise the bucket's limit.")
-        }
+        FailureCode::TooLarge => (
+            S::PAYLOAD_TOO_LARGE,
+            "too_large",
+            "Store less. A bucket can allow longer keys and values.",
+        ),
         FailureCode::Context => (S::BAD_REQUEST, "context", READ_AGAIN),
         FailureCode::SiblingLimit => (
             S::CONFLICT,

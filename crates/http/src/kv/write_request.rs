@@ -39,7 +39,7 @@ pub(crate) async fn put(
         let _ = gateway.client.refresh().await;
     }
     let limit = limit();
-    let advice = "Store less, or raise the bucket's value_bytes_max.";
+    let advice = "Store less, or raise the bucket's value_bytes_max, up to 16 MiB.";
     let (bytes, _part) =
         read_body(&gateway.budget, &request.headers, body, limit as usize, advice).await?;
     write.value = Some(NewValue { bytes, content_type, meta, lifetime });
