@@ -20,8 +20,8 @@ CLIENTS, BURST_CLIENTS = 8, 400
 TOUCH_S = 15
 #: The time from the first round of garbage collection to the last.
 COLLECTION_S = 15
-#: The disks are full before the small siblings expire.
-EXPIRY_S = 40
+#: A node frees a value a minute after its expiry, in a pass every 15 s. The disks are full by then.
+FREED_S = 80
 #: How long the full nodes may try to take the partitions of a node that leaves.
 LEAVE_S = 15
 SLOW_READERS = 900
@@ -51,14 +51,14 @@ class Rewrites:
         for key in keys:
             succeed(machines, "PUT", f"{key}?w=3", value_of(key, self.size))
         for key in keys[::2]:
-            succeed(machines, "PUT", f"{key}?blind&ttl={EXPIRY_S}s", b"a small sibling")
-        expiry = time.monotonic() + EXPIRY_S
+            succeed(machines, "PUT", f"{key}?blind&ttl=1s", b"a small sibling")
+        freed = time.monotonic() + FREED_S
         spare = write(machines, SESSION_BYTES, 8)
         fill(machines)
 
         machines.run("bucket set disks grace_ms=1s")
         wait("garbage collection", lambda: has_collected(machines))
-        time.sleep(max(0, expiry - time.monotonic()) + COLLECTION_S)
+        time.sleep(max(COLLECTION_S, freed - time.monotonic()))
         check(machines, spare, "garbage collection and expiry")
         touches = touch(machines, keys, CLIENTS, TOUCH_S)
         check(machines, spare, "touches")
