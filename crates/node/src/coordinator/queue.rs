@@ -22,7 +22,7 @@ use tokio::{
 use crate::{
     coordinator::request::{Context, failure},
     core::Core,
-    replica::record::Key,
+    replica::{Replica, record::Key},
     support::storage::Space,
 };
 
@@ -38,7 +38,7 @@ const GET_FRACTION: usize = 4;
 /// A request waits for at most this fraction (a quarter) of the time until its deadline.
 const WAIT_FRACTION: u32 = 4;
 
-/// How long a request waits for the length of its record.
+/// How long a request waits for the length of its record, if its bucket allows long values.
 const LOOKUP_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// A request of `bytes` covers a state of this length, so that few requests must enter twice.
@@ -50,7 +50,7 @@ pub(super) fn covered_bytes(bytes: usize) -> usize {
 pub(crate) struct Queues {
     pub(super) writes: Queue,
     pub(super) gets: Queue,
-    /// The latest length that was looked up. It stands in for one that the disk does not tell.
+    /// The length of the latest record that was looked up or written.
     latest_bytes: AtomicUsize,
 }
 
@@ -58,6 +58,11 @@ impl Queues {
     pub(super) fn new(request_bytes_max: usize) -> Queues {
         let gets = Queue::new(request_bytes_max / GET_FRACTION);
         Queues { writes: Queue::new(WRITE_BYTES_MAX), gets, latest_bytes: AtomicUsize::new(0) }
+    }
+
+    /// Notes that a request has met a record of this length.
+    pub(super) fn note_record(&self, bytes: usize) {
+        self.latest_bytes.store(bytes, Ordering::Relaxed);
     }
 }
 
@@ -103,22 +108,19 @@ pub(super) fn allows_long_values(context: &Context) -> bool {
     context.properties.value_bytes_max > BucketProperties::default().value_bytes_max
 }
 
-/// The length of this node's record, as far as the disk tells it at once.
+/// The length of this node's record. While the disk is slow, the latest length stands in for it.
 pub(super) async fn stored_bytes(core: &Core, context: &Context, key: &Key) -> usize {
-    let key = key.record.clone();
-    let length =
-        core.replica.read_without_delay(move |it| it.storage.value_length(Space::Records, &key));
-    // The read asks other replicas if this disk is slow or fails.
-    let latest = &context.queues.latest_bytes;
-    match timeout(LOOKUP_WAIT_MAX, length).await {
-        Ok(Ok(bytes)) => {
-            let bytes = bytes.unwrap_or(0) as usize;
-            latest.store(bytes, Ordering::Relaxed);
-            bytes
+    let queues = &context.queues;
+    if allows_long_values(context) || !core.replica.storage.reads_may_wait() {
+        let key = key.record.clone();
+        let lookup = move |it: &Replica| it.storage.value_length(Space::Records, &key);
+        let lookup = timeout(LOOKUP_WAIT_MAX, core.replica.read_without_delay(lookup));
+        if let Ok(Ok(bytes)) = lookup.await {
+            queues.note_record(bytes.unwrap_or(0) as usize);
+            return bytes.unwrap_or(0) as usize;
         }
-        _ if allows_long_values(context) => latest.load(Ordering::Relaxed),
-        _ => 0,
     }
+    queues.latest_bytes.load(Ordering::Relaxed)
 }
 
 /// The refusal of one of the `requests` that has waited too long for its turn.

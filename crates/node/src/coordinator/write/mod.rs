@@ -217,6 +217,7 @@ async fn acknowledge(
     let me = core.cluster.me.id;
     // The replication may linger, and its limit of memory does not count these states.
     context.bases.clear();
+    context.queues.note_record(version.state.len());
     context.trace.add(me, || "has the new version in memory".into());
     let possible_duplicate = applied_before || version.receipt.twins;
     if possible_duplicate {
