@@ -19,7 +19,7 @@ bugs! {
         "node/coordinator/write/mod.rs":
             "WriteError::Refused { refusal: Refusal::Condition, was_applied }" =>
             "WriteError::Refused { refusal: Refusal::Condition, .. } if $on => {
-                 return Err(refusal(core, context, &error));
+                 return Err(refusal(core, context, &error).into());
              }
              $old",
     }
