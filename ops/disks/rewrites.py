@@ -11,7 +11,6 @@ from pathlib import Path
 from machines import HTTP_PORT, WAIT_S, Machines, WrongError, value_of, wait
 
 MIB = 1 << 20
-DISK_BYTES = 300 * MIB
 #: The values that are rewritten have at most so many bytes together, and so many keys.
 REWRITTEN_BYTES, REWRITTEN_KEYS = 112_000_000, 1200
 FILLER_BYTES = 100_000
@@ -33,6 +32,7 @@ class Rewrites:
 
     size: int
     memory_mib: int = 256
+    disk_mib: int = 300
 
     @property
     def name(self) -> str:
@@ -41,7 +41,8 @@ class Rewrites:
 
     def __call__(self, machines: Machines, _is_short: bool) -> str:
         """No store fails, deletes and small touches go on, and no node exceeds its memory."""
-        machines.disk_bytes, machines.memory_mib = DISK_BYTES, self.memory_mib
+        machines.disk_bytes = self.disk_mib * MIB
+        machines.memory_mib = self.memory_mib
         machines.found(3)
         machines.run("bucket set disks ttl=1d value_bytes_max=16MiB")
         keys = write(machines, self.size, min(REWRITTEN_BYTES // self.size, REWRITTEN_KEYS))
@@ -195,4 +196,4 @@ def peak_bytes(pid: int) -> int:
     return int(status.partition("VmHWM:")[2].split()[0]) * 1024
 
 
-REWRITES = (Rewrites(1000), Rewrites(100_000), Rewrites(1_000_000), Rewrites(16_000_000, 1024))
+REWRITES = (Rewrites(1000), Rewrites(100_000), Rewrites(1_000_000), Rewrites(16_000_000, 1024, 600))
