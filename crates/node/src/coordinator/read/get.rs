@@ -36,9 +36,10 @@ pub(crate) async fn get(core: Arc<Core>, mut context: Context, request: Get, ans
         Err(failure) => return answer.failed(&failure),
     };
     let need = read_quorum(&properties);
-    let bytes = match allows_long_values(&context) {
-        true => Box::pin(stored_bytes(&core, &context, &key)).await,
-        false => 0,
+    let bytes = if allows_long_values(&context) {
+        Box::pin(stored_bytes(&core, &context, &key)).await
+    } else {
+        0
     };
     loop {
         let mut read = match Read::of_get(&core, &context, &key, need, bytes).await {

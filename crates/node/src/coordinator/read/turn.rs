@@ -62,7 +62,8 @@ impl<'a> Read<'a> {
         need: Need,
         bytes: usize,
     ) -> Result<Read<'a>, Failure> {
-        let (queue, mut permit) = (&context.queues.gets, None);
+        let queue = &context.queues.gets;
+        let mut permit = None;
         if bytes > covered_bytes(0) {
             let entered = queue.enter(bytes, context.deadline).await;
             permit = Some(entered.ok_or_else(|| overloaded(core, context, "large gets"))?);
