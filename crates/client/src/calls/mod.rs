@@ -9,7 +9,6 @@ pub(crate) mod pool;
 pub(crate) mod redirects;
 mod refresh;
 pub(crate) mod request;
-pub(crate) mod restore;
 mod scope;
 #[cfg(test)]
 mod specification;
