@@ -97,7 +97,8 @@ pub(crate) async fn lead(core: &Core, mut context: Context, write: &mut Write, a
 impl Leader<'_> {
     /// Decides the write, and answers.
     async fn run(mut self, mut answer: Answer) {
-        let (core, queues) = (self.core, self.context.queues.clone());
+        let core = self.core;
+        let queues = self.context.queues.clone();
         let queue = core.replica.promises.queue(self.write.key.position);
         let Ok(lock) = timeout(self.context.time_left() / 2, queue.lock_owned()).await else {
             return answer.failed(&overloaded(core, &self.context, "puts"));

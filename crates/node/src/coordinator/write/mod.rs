@@ -54,7 +54,8 @@ pub(super) async fn coordinate(
     write: &mut Write,
     answer: Answer,
 ) {
-    let (me, queues) = (core.cluster.me.id, context.queues.clone());
+    let me = core.cluster.me.id;
+    let queues = context.queues.clone();
     context.is_once = write.new.operation.is_once();
     context.has_one_life = write.new.changes_one_life();
     // The rare steps are boxed, so that the task of a plain put stays small.
