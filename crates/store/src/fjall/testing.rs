@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use fjall::AbstractTree;
+
 use crate::{FjallStorage, Space};
 
 #[doc(hidden)]
@@ -9,7 +11,10 @@ impl FjallStorage {
     /// Writes the memtable to a table.
     pub fn flush(&self, space: Space) {
         let engine = self.with_engine(|engine| Ok(engine.clone())).unwrap();
-        engine.keyspace(space).rotate_memtable_and_wait().unwrap();
+        let keyspace = engine.keyspace(space);
+        keyspace.rotate_memtable_and_wait().unwrap();
+        // The engine counts the memtable as unflushed until it releases this lock.
+        drop(keyspace.tree.get_flush_lock());
     }
 
     /// Creates a store without blob files. An existing store keeps its layout.
