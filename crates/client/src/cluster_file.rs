@@ -148,12 +148,13 @@ impl ClusterFile {
     /// [`ClusterFileError::Invalid`].
     pub fn load(path: impl AsRef<Path>) -> Result<ClusterFile, ClusterFileError> {
         let path = path.as_ref();
+        let invalid = |reason| ClusterFileError::Invalid { path: Some(path.to_owned()), reason };
         let text = crate::text_file::read(path).map_err(|source| match source.kind() {
             io::ErrorKind::NotFound => ClusterFileError::Missing { path: path.to_owned() },
+            io::ErrorKind::InvalidData => invalid(source.to_string()),
             _ => ClusterFileError::Unreadable { path: path.to_owned(), source },
         })?;
-        parse(&text)
-            .map_err(|reason| ClusterFileError::Invalid { path: Some(path.to_owned()), reason })
+        parse(&text).map_err(invalid)
     }
 
     /// Writes the file to `path`. Creates missing folders. On Unix only the owner may read the
@@ -400,6 +401,11 @@ mod tests {
 
         let unreadable = ClusterFile::load(folder.path()).unwrap_err();
         assert!(matches!(unreadable, ClusterFileError::Unreadable { .. }), "{unreadable}");
+
+        let large = folder.path().join("large.toml");
+        std::fs::File::create(&large).unwrap().set_len(17 << 20).unwrap();
+        let error = ClusterFile::load(&large).unwrap_err().to_string();
+        assert!(error.contains("is not a cluster file (it has more than 16 MiB"), "{error}");
 
         let good = toml::to_string(&sample()).unwrap();
         for broken in [
