@@ -76,7 +76,8 @@ pub fn bytes_of(
 /// Whether a JSON text has more than `parts_max` members and elements. Parsed, each would take up
 /// to some hundred bytes. It only counts the commas outside of strings, and takes no memory.
 pub fn has_more_parts(text: &[u8], parts_max: usize) -> bool {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     let mut commas = text.iter().filter(|byte| {
         is_in_string ^= **byte == b'"' && !is_escaped;
         is_escaped = **byte == b'\\' && !is_escaped;

@@ -78,7 +78,8 @@ impl<'a> Transaction<'a> {
     }
 
     fn write(&mut self, space: Space, key: Bytes, value: Option<Bytes>) {
-        let (key_bytes, value_bytes) = (key.len(), value.as_ref().map_or(0, Bytes::len));
+        let key_bytes = key.len();
+        let value_bytes = value.as_ref().map_or(0, Bytes::len);
         if !(1..=KEY_BYTES_MAX).contains(&key_bytes) || value_bytes > VALUE_BYTES_MAX {
             self.refusal.get_or_insert(StorageError::InvalidLength { key_bytes, value_bytes });
         }
