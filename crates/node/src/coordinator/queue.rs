@@ -50,14 +50,20 @@ pub(super) fn covered_bytes(bytes: usize) -> usize {
 pub(crate) struct Queues {
     pub(super) writes: Queue,
     pub(super) gets: Queue,
+    /// Read repairs of large states. They wait for replicas that may hang, so they have their own.
+    pub(super) repairs: Queue,
     /// The length of the latest record that was looked up or written.
     latest_bytes: AtomicUsize,
 }
 
 impl Queues {
     pub(super) fn new(request_bytes_max: usize) -> Queues {
-        let gets = Queue::new(request_bytes_max / GET_FRACTION);
-        Queues { writes: Queue::new(WRITE_BYTES_MAX), gets, latest_bytes: AtomicUsize::new(0) }
+        Queues {
+            writes: Queue::new(WRITE_BYTES_MAX),
+            gets: Queue::new(request_bytes_max / GET_FRACTION),
+            repairs: Queue::new(WRITE_BYTES_MAX),
+            latest_bytes: AtomicUsize::new(0),
+        }
     }
 
     /// Notes that a request has met a record of this length.

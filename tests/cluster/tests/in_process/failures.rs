@@ -180,14 +180,23 @@ async fn restart_reuses_no_dots() {
 
 #[tokio::test]
 async fn read_repairs_an_outdated_replica() {
+    check_read_repair("missed").await;
+}
+
+#[tokio::test]
+async fn read_repairs_a_large_value() {
+    check_read_repair("missed".repeat(5000).leak()).await;
+}
+
+async fn check_read_repair(value: &'static str) {
     let cluster = Cluster::start(3).await;
     let client = cluster.client(Role::Writer).await;
     wait_until_background_runs(&cluster).await;
     // This version was stored on one node without hints. Anti-entropy may repair the others before
     // the read does, but not every time.
     for attempt in 1.. {
-        give_version(&cluster, id("n1"), "k", attempt, "missed").await;
-        assert!(read_all(&client, "k").await.contains(&"missed".to_owned()));
+        give_version(&cluster, id("n1"), "k", attempt, value).await;
+        assert!(read_all(&client, "k").await.contains(&value.to_owned()));
         let repairs = ["n1", "n2", "n3"].map(|node| counter(&cluster, id(node), "read_repairs"));
         if repairs.iter().any(|repairs| *repairs > 0) {
             break;

@@ -52,9 +52,12 @@ impl Read<'_> {
 
     /// Waits for slower replicas, then writes the merged state to all that hold a different one.
     pub(super) async fn repair(&mut self) {
-        // A large get would keep its memory, or the next one waiting, for a replica that hangs.
-        let is_large = self.turn.end();
-        if !is_large && !self.answers.is_empty() {
+        let mut _permit = None;
+        if let Some(large_bytes) = self.turn.end() {
+            // A large state waits for nothing, to free its memory. A later get can repair it.
+            let Some(permit) = self.context.queues.repairs.enter_now(large_bytes) else { return };
+            _permit = Some(permit);
+        } else if !self.answers.is_empty() {
             self.take_stragglers(self.context.deadline.min(Instant::now() + STRAGGLERS)).await;
         }
         if let Some((encoded, behind)) = self.behind() {

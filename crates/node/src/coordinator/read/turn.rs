@@ -46,10 +46,10 @@ impl Turn<'_> {
         self.permit.is_some()
     }
 
-    /// Leaves the queue. Returns whether the read has a large state.
-    pub(super) fn end(&mut self) -> bool {
+    /// Leaves the queue. Returns the length of the read's state, if that is large.
+    pub(super) fn end(&mut self) -> Option<usize> {
         self.permit = None;
-        self.state_bytes > covered_bytes(0)
+        Some(self.state_bytes).filter(|bytes| *bytes > covered_bytes(0))
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
         growing.note(4 * MIB);
         assert!(!growing.is_granted(), "a longer state of another replica counts, too");
 
-        assert!(first.end() && !holding(1000).end());
+        assert_eq!((first.end(), holding(1000).end()), (Some(5 * MIB), None));
         assert!(holding(64 * MIB).is_granted(), "a state beyond the limit is read alone");
     }
 }
