@@ -19,6 +19,7 @@ use crate::Options;
 use crate::calls::health::Health;
 use crate::calls::pool::Pool;
 use crate::calls::redirects::Redirects;
+use crate::calls::restore::Restore;
 use crate::data::busy_maps::BusyMaps;
 use crate::time::estimate::Sample;
 use crate::view::ClusterView;
@@ -168,6 +169,7 @@ impl Inner {
         if let Some(founding) = view.membership().founding() {
             self.pool.set_founding(founding.id);
         }
+        self.pool.set_restore(Restore::of(&view));
         self.pool.endpoint().revocations().learn(view.history());
         *self.view.write() = Arc::new(view);
         Ok(true)

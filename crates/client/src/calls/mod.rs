@@ -9,6 +9,7 @@ pub(crate) mod pool;
 pub(crate) mod redirects;
 mod refresh;
 pub(crate) mod request;
+pub(crate) mod restore;
 mod scope;
 #[cfg(test)]
 mod specification;

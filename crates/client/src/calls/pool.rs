@@ -17,6 +17,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
 use crate::calls::health::Reach;
+use crate::calls::restore::{Origin, Restore};
 
 /// The pause after a failed attempt to connect. It doubles with each failure, up to the maximum.
 const BACKOFF_FIRST: Duration = Duration::from_millis(100);
@@ -73,6 +74,10 @@ pub(crate) struct Pool {
     lost: Arc<Notify>,
     /// The founding of the client's cluster, once it is known.
     founding: OnceLock<FoundingId>,
+    /// The restore that the client's cluster comes from, if any.
+    restore: Mutex<Option<Restore>>,
+    /// The address at which each node was accepted last. A later restore there is followed.
+    accepted: Mutex<BTreeMap<NodeId, String>>,
 }
 
 impl Pool {
@@ -86,12 +91,19 @@ impl Pool {
             refused: Mutex::default(),
             lost: Arc::default(),
             founding: OnceLock::new(),
+            restore: Mutex::default(),
+            accepted: Mutex::default(),
         })
     }
 
     /// Refuses nodes of any other founding from now on. The first founding stays.
     pub(crate) fn set_founding(&self, founding: FoundingId) {
         self.founding.get_or_init(|| founding);
+    }
+
+    /// Refuses nodes that do not come from this restore, except at seeds and accepted addresses.
+    pub(crate) fn set_restore(&self, restore: Option<Restore>) {
+        *self.restore.lock() = restore;
     }
 
     /// Whether a connection can be used again. One that was made before its node belonged to a
@@ -363,7 +375,20 @@ impl Pool {
             };
         }
         let connection = connected.map_err(|error| error.to_string())?;
-        self.check_founding(address, &connection).map(|()| connection)
+        self.check_founding(address, &connection)?;
+        if let Expect::Node(node) = expect
+            && self.accepted.lock().get(&node).is_none_or(|known| known != address)
+        {
+            let restore = self.restore.lock().clone();
+            let origin = match restore {
+                Some(restore) => restore.check(address, &connection).await?,
+                None => Origin::Same,
+            };
+            if origin == Origin::Same {
+                self.accepted.lock().insert(node, address.to_owned());
+            }
+        }
+        Ok(connection)
     }
 }
 

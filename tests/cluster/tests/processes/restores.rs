@@ -96,6 +96,13 @@ fn rehearsal_runs_beside_the_live_cluster() {
     runtime().block_on(eventually("a backup without n3", async || {
         (spare.run(&words).code == Some(0)).then_some(())
     }));
+    spare.start_node_with(2, "127.0.0.1:0", &["--advertise", live.address(2)]);
+    runtime().block_on(eventually("clients refuse the live n3", async || {
+        let status = String::from_utf8(spare.run(&["status", "--json"]).stdout).unwrap();
+        status.contains("does not come from the same restore").then_some(())
+    }));
+    check_all(&spare);
+    spare.kill(2);
     spare.start_node(2);
     spare.write_cluster_file();
     spare.run(&["node", "removable", "n1", "--wait"]).ok();
@@ -151,24 +158,29 @@ fn two_restores_of_one_backup_stay_apart() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn running_client_follows_a_second_restore() {
-    let restore_all = |fleet: &mut Fleet| {
+    let restore_all = |fleet: &mut Fleet, started| {
         (0..3).for_each(|node| restore_in_place(fleet, "s", node));
-        for node in 0..3 {
+        for node in 0..started {
             let address = fleet.address(node).to_owned();
             fleet.start_node_with(node, &address, &[]);
         }
-        fleet.run(&["node", "removable", "n1", "--wait"]).ok();
     };
     let mut fleet = Fleet::start();
     back_up(&fleet, "s");
-    restore_all(&mut fleet);
+    restore_all(&mut fleet, 3);
+    fleet.run(&["node", "removable", "n1", "--wait"]).ok();
     fleet.run(&["bucket", "set", "b", "w=3"]).ok();
     let runtime = runtime();
-    let file = ClusterFile::load(fleet.cluster_file()).unwrap();
+    let mut file = ClusterFile::load(fleet.cluster_file()).unwrap();
+    file.seeds = vec![fleet.address(2).to_owned()];
     let client = runtime.block_on(Client::connect(&file)).unwrap();
+    for key in 0..30 {
+        runtime.block_on(client.put("b", key.to_string(), "v").into_future()).unwrap();
+    }
     assert_eq!(client.view().buckets().get("b").w, 3);
 
-    restore_all(&mut fleet);
+    // The client's only seed stays down.
+    restore_all(&mut fleet, 2);
     runtime.block_on(eventually("the client forgets the property", async || {
         (client.refresh().await.ok()?.buckets().get("b").w == 2).then_some(())
     }));
