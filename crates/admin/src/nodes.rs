@@ -135,26 +135,21 @@ impl Round<'_> {
         let questions = nodes.iter().map(|&node| {
             let (answer, down) = (question(node).into_future(), down.clone());
             let given_up = async move {
-                match down.await.contains(&node) {
-                    true => sleep_until(until).await,
-                    false => pending().await,
+                if down.await.contains(&node) {
+                    sleep_until(until).await;
+                    // This fails at once with the reason why the client could not connect.
+                    if let Err(error) = client.status(node).timeout(REASON_WITHIN).await {
+                        return error;
+                    }
                 }
+                // The node runs, so it gets the whole time of the question.
+                pending().await
             };
             async move {
                 let answer = tokio::select! {
                     biased;
                     answer = answer => answer,
-                    // This fails at once with the reason why the client could not connect.
-                    () = given_up => match client.status(node).timeout(REASON_WITHIN).await {
-                        Err(error) => Err(error),
-                        // The node runs, so it may still act on the first request.
-                        Ok(_) => Err(Error::Unknown {
-                            code: None,
-                            node: Some(node),
-                            put_id: None,
-                            message: "it answers too late".into(),
-                        }),
-                    }
+                    error = given_up => Err(error),
                 };
                 NodeAnswer { node, answer }
             }
