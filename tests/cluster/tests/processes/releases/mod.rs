@@ -276,6 +276,15 @@ fn use_redis(fleet: &Fleet, names: &[&str]) {
     }
 }
 
+/// The number of hints in the first report that all running nodes have answered.
+fn hints_without_n2(fleet: &Fleet) -> Value {
+    runtime().block_on(eventually("all nodes but n2 tell their hints", async || {
+        let listed = report(fleet, &["hints", "list"]);
+        let is_counted = |row: &Value| row["answers"] == true || row["node"] == "n2";
+        listed["nodes"].as_array()?.iter().all(is_counted).then(|| listed["hints"].clone())
+    }))
+}
+
 /// Checks that `dyn diag` finds the hollow versions that wait for n2.
 fn check_hollow_versions(fleet: &Fleet) {
     runtime().block_on(eventually("hollow versions wait for n2", async || {
@@ -350,7 +359,7 @@ fn data_directories_open_whole(fixtures: &[&str]) {
         assert_eq!(compare(&fleet, &keys, 2), all.len());
         let hints = file(&fleet, "hints.json")["hints"].clone();
         assert!(hints.as_u64() > Some(0));
-        assert_eq!(report(&fleet, &["hints", "list"])["hints"], hints);
+        assert_eq!(hints_without_n2(&fleet), hints);
         if format >= 5 {
             check_hollow_versions(&fleet);
         }
