@@ -54,7 +54,7 @@ impl Read<'_> {
     pub(super) async fn repair(&mut self) {
         let mut _permit = None;
         if let Some(large_bytes) = self.turn.end() {
-            // A large state waits for nothing, to free its memory. A later get can repair it.
+            // A large state awaits no late answer, to free its memory. A later get can repair it.
             let Some(permit) = self.context.queues.repairs.enter_now(large_bytes) else { return };
             _permit = Some(permit);
         } else if !self.answers.is_empty() {
