@@ -21,7 +21,7 @@ const POLLS_MAX: usize = 16 * 1024;
 const PROBE_ID: u64 = u64::MAX;
 
 /// A request that a node answers at once, and without its disk.
-pub(crate) fn probe() -> Frame {
+pub fn probe() -> Frame {
     Frame::new(&Clock { partition: 0 }, Bytes::new())
 }
 

@@ -120,6 +120,7 @@ mod wide;
 mod wire;
 
 pub use call_error::CallError;
+pub use calls::probe;
 pub use connect::{ConnectError, Refusal};
 pub use connection::{Connection, FAR};
 pub use credential::{Credential, RevocationList};

@@ -15,3 +15,4 @@ mod scope;
 mod specification;
 pub(crate) mod trace;
 mod waiting;
+pub(crate) mod write;

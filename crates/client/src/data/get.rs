@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::calls::request::{Answer, Routing, Target, read_reply};
+use crate::calls::write::{Attempt, Route};
 use crate::data::key::check_key;
 use crate::inner::{Inner, deadline};
 use crate::{Context, Error, Trace};
@@ -250,17 +251,7 @@ impl Get {
             hops: Hops::default(),
             trace: trace.is_some(),
         };
-        let target = if is_at_leader { Target::Leader } else { Target::Partition };
-        let routing = Routing {
-            target: target(partition),
-            preferred: None,
-            retry: if touch.is_some() { RetryPolicy::Put } else { RetryPolicy::Read },
-            class: Class::Foreground,
-            deadline,
-            repeat_after: None,
-            trace,
-        };
-        let request = |timeout_ms, _: &Attempts| {
+        let mut request = |timeout_ms, _: &Attempts| {
             message.timeout_ms = timeout_ms;
             let body = purpose.map(ReadPurpose::to_body).unwrap_or_default();
             let frame = match touch {
@@ -274,7 +265,35 @@ impl Get {
                 None => frame,
             }
         };
-        let fetched = inner.call(routing, request, read).await?;
+        let fetched = if touch.is_some() {
+            let route = Route {
+                partition,
+                is_at_leader,
+                preferred: None,
+                retry: RetryPolicy::Put,
+                deadline,
+                repeat_after: None,
+                trace,
+            };
+            let attempt = |timeout_ms, attempts: &Attempts| Attempt {
+                frame: request(timeout_ms, attempts),
+                early_until: None,
+            };
+            // Boxed, so that the future of a get stays small.
+            Box::pin(inner.write(route, attempt, read)).await?.value
+        } else {
+            let target = if is_at_leader { Target::Leader } else { Target::Partition };
+            let routing = Routing {
+                target: target(partition),
+                preferred: None,
+                retry: RetryPolicy::Read,
+                class: Class::Foreground,
+                deadline,
+                repeat_after: None,
+                trace,
+            };
+            inner.call(routing, request, read).await?
+        };
         // Only a coordinator of the last release gives such an answer.
         if fetched.is_absent() && fetched.homes == 0 && purpose != Some(ReadPurpose::BeforePut) {
             let message = "no home replica answers to tell what the key holds: see `dyn status`";

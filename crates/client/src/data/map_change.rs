@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_net::Class;
 use dynkv_proto::{
     ChangeId, ContextToken, Delivery, Digest, EditMap, EditMapReply, Element, FailureCode, Frame,
-    Hops, Lifetime, MapLife, Outcome, Restore, Unread, Version,
+    Hops, Lifetime, MapLife, Restore, Unread, Version,
 };
 use dynkv_ring::{PartitionId, Position};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
-use crate::calls::request::{Answer, Routing, Target, read_reply};
+use crate::calls::request::{Answer, read_reply};
+use crate::calls::write::{Attempt, Route};
 use crate::data::key::check_key;
 use crate::data::put;
 use crate::inner::{Inner, deadline};
@@ -459,20 +459,20 @@ impl ChangeMap {
         let mut body = body.map(|replaced| replaced.encode()).unwrap_or_default();
         // If all clients count at one replica, it has one tally, and its quantities are current.
         let counts = self.elements.iter().any(|element| element.value.is_none());
-        let target = if counts || self.is_at_leader { Target::Leader } else { Target::Partition };
+        let is_at_leader = counts || self.is_at_leader;
         let mut late_from = self.unread.map(|(_, moment)| moment.min(deadline));
         if late_from.is_some() {
             self.inner.learn_time().await;
         }
-        let routing = Routing {
-            target: target(partition),
+        let route = Route {
+            partition,
+            is_at_leader,
             preferred: covered.and_then(|token| token.fastest),
             retry: match delivery {
                 _ if self.restored.is_some() => RetryPolicy::Once,
                 Delivery::Once => RetryPolicy::AtMostOnce,
                 _ => RetryPolicy::Put,
             },
-            class: Class::Foreground,
             deadline,
             repeat_after: late_from,
             trace: None,
@@ -513,25 +513,21 @@ impl ChangeMap {
                 late_from = Some((Instant::now() + time).min(deadline));
             }
             message.late_from_ms = late_from.and_then(|moment| self.inner.time_ms_at(moment));
-            match &self.restored {
+            let frame = match &self.restored {
                 Some(_) => {
                     let mut restore = Restore::new(message.change.clone());
                     restore.is_default = self.is_default;
                     Frame::new(&restore, body.clone())
                 }
                 None => Frame::new(&message, body.clone()),
-            }
+            };
+            Attempt { frame, early_until: late_from }
         };
         let read = if self.restored.is_some() { put::read } else { read_edit };
-        let stored = self.inner.call(routing, request, read).await;
+        let stored = self.inner.write(route, request, read).await.map(|written| written.value);
         if late_from.is_some() && is_refusal(&stored, FailureCode::Context) {
             // After a jump of the clocks, each change would be late.
             self.inner.check_time();
-        }
-        if let Some(moment) = late_from
-            && stored.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown)
-        {
-            sleep_until(moment).await;
         }
         Ok(Stored { put_id: id.into(), ..stored? })
     }

@@ -8,18 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_net::Class;
 use dynkv_proto::{
     AttemptTimes, Conflict, ContextError, ContextToken, Digest, FailureCode, Frame, Hops, Lifetime,
-    Outcome, PutId, PutReply, PutWith, display_dot, value_hash,
+    PutId, PutReply, PutWith, display_dot, value_hash,
 };
 use dynkv_ring::{NodeId, Position};
 use dynkv_vclock::Dot;
-use tokio::time::sleep_until;
 use tracing::Instrument;
 
 use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
-use crate::calls::request::{Answer, Routing, Target, read_reply};
+use crate::calls::request::{Answer, read_reply};
+use crate::calls::write::{Attempt, Route, Written};
 use crate::data::key::check_key;
 use crate::inner::{Inner, deadline};
 use crate::{Context, Error, Fetched, Trace};
@@ -116,19 +115,18 @@ impl Write {
         if depends_on_arrival {
             inner.learn_time().await;
         }
-        let (mut repeat_after, mut is_repeated) = (None, false);
+        let mut early_until = None;
         let (preferred, retry) = match if_tag {
             Some(_) => (None, RetryPolicy::Promised),
             None => (preferred.filter(|_| !self.is_at_leader), RetryPolicy::Put),
         };
         // Two leaders of a key delay each other.
         let is_at_leader = self.is_at_leader || retry == RetryPolicy::Promised;
-        let target = if is_at_leader { Target::Leader } else { Target::Partition };
-        let routing = Routing {
-            target: target(partition),
+        let route = Route {
+            partition,
+            is_at_leader,
             preferred,
             retry,
-            class: Class::Foreground,
             deadline,
             repeat_after: None,
             trace: self.trace.clone(),
@@ -159,10 +157,9 @@ impl Write {
                 attempts.count().saturating_add(if self.retry { FIRST_RESUMED_ATTEMPT } else { 0 });
             // Stays `None` for a resumed write: the nodes that were asked before are not known.
             message.tried = (attempts.is_retry() && !self.retry).then(|| attempts.tried().to_vec());
-            is_repeated |= attempts.is_retry();
             let own = depends_on_arrival.then(|| {
                 let moment =
-                    *repeat_after.get_or_insert_with(|| inner.repeat_after(if_tag.is_some()));
+                    *early_until.get_or_insert_with(|| inner.repeat_after(if_tag.is_some()));
                 match attempts.is_late() {
                     // The call has time left, so its estimate of the cluster's time is wrong.
                     true => AttemptTimes::new(0, None),
@@ -171,22 +168,16 @@ impl Write {
             });
             let times = own.into_iter().chain(self.times).reduce(AttemptTimes::earliest);
             if is_plain && times.is_none() {
-                return Frame::new(&message, value.clone());
+                return Attempt { frame: Frame::new(&message, value.clone()), early_until };
             }
             let if_tag = if_tag.filter(|_| !(self.may_drop_tag && attempts.has_missed_quorum()));
             let request = PutWith { put: message.clone(), lifetime, if_tag, times };
-            Frame::new(&request, value.clone())
+            Attempt { frame: Frame::new(&request, value.clone()), early_until }
         };
         // The nodes name the put id in their logs, too.
         let span = tracing::debug_span!("put", %put_id);
-        let stored = inner.call_overtaking(routing, request, read).instrument(span).await;
-        // Until then a coordinator would carry out an abandoned attempt without any question.
-        if let Some(moment) = repeat_after
-            && (is_repeated || stored.as_ref().is_err_and(|it| it.outcome() == Outcome::Unknown))
-        {
-            sleep_until(moment).await;
-        }
-        let stored = stored.map(|(stored, is_overtaken)| Stored {
+        let written = inner.write(route, request, read).instrument(span).await;
+        let stored = written.map(|Written { value: stored, is_overtaken }| Stored {
             put_id,
             // The node that was asked later may write the put again, and this one does not know it.
             possible_duplicate: stored.possible_duplicate || is_overtaken,

@@ -18,7 +18,7 @@ use crate::{
         list,
         read::get,
         request::{Context, Coordinated, Envelope, Target},
-        write::{check::Write, coordinate, lead::lead, map, put, touch},
+        write::{check::Write, coordinate, map, put, touch},
     },
     core::Core,
     support::metrics::Operation,
@@ -41,10 +41,6 @@ impl<W: Writes> Coordinated for W {
     async fn run(self, core: Arc<Core>, mut context: Context, body: Bytes, answer: Answer) {
         context.note_coordination(core.cluster.me.id);
         match &mut self.check(&core, &mut context, body) {
-            Ok(write) if write.new.operation.if_tag().is_some() => {
-                // Boxed, so that the task of a plain put stays small.
-                Box::pin(lead(&core, context, write, answer)).await;
-            }
             Ok(write) => coordinate(&core, context, write, answer).await,
             Err(failure) => answer.failed(failure),
         }

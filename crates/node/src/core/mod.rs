@@ -139,6 +139,14 @@ impl Core {
         self.peers.clocks.now(own_ms).or_else(|| is_alone().then_some(own))
     }
 
+    /// The time that dates a write: this node's clock, kept within the time of the cluster. A clock
+    /// that is ahead must not let the write beat later ones. One that is behind must not shorten the
+    /// grace period of a tombstone.
+    pub(crate) fn dating_ms(&self, now: Option<ClusterTime>) -> u64 {
+        let own_ms = self.env.wall_ms();
+        now.map_or(own_ms, |now| own_ms.min(now.latest_ms).max(now.earliest_ms))
+    }
+
     /// A time that has certainly passed; 0 if this node does not know the time yet.
     pub(crate) fn passed_ms(&self) -> u64 {
         self.now().map_or(0, |now| now.earliest_ms)

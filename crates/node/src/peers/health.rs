@@ -2,9 +2,8 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use bytes::Bytes;
-use dynkv_net::{CallError, Class, Liveness};
-use dynkv_proto::{Clock, Frame, PeerStatus};
+use dynkv_net::{CallError, Class, Liveness, probe};
+use dynkv_proto::PeerStatus;
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
@@ -143,9 +142,8 @@ impl Peers {
 
     /// Whether `node` answers a request that costs it nothing, before it counts as silent.
     pub(crate) async fn reacts(&self, node: NodeId) -> bool {
-        let frame = Frame::new(&Clock { partition: 0 }, Bytes::new());
         let asked =
-            self.call_with(node, Class::Foreground, frame, SILENCE_MIN, Patience::WhileHeard);
+            self.call_with(node, Class::Foreground, probe(), SILENCE_MIN, Patience::WhileHeard);
         matches!(asked.await, Ok(_) | Err(PeerError::Refused(_)))
     }
 

@@ -3,7 +3,7 @@
 bugs! {
     /// A condition is checked against the coordinator's copy alone.
     ConditionWithoutRead {
-        "node/coordinator/write/lead.rs":
+        "node/coordinator/write/transaction.rs":
             "!store_read(core, context, &write.key, merged).await?" => "!$on && $old",
     }
 
@@ -16,10 +16,10 @@ bugs! {
 
     /// A retry is refused as not done although an earlier attempt may have been applied.
     ConditionAlwaysCertain {
-        "node/coordinator/write/mod.rs":
+        "node/coordinator/write/transaction.rs":
             "WriteError::Refused { refusal: Refusal::Condition, was_applied }" =>
             "WriteError::Refused { refusal: Refusal::Condition, .. } if $on => {
-                 return Err(refusal(core, context, &error).into());
+                 return refusal(core, context, error);
              }
              $old",
     }
@@ -80,14 +80,14 @@ bugs! {
 
     /// An overtaken leader waits for a replica whose disk hangs.
     OvertakenLeaderWaits {
-        "node/coordinator/write/replicate.rs":
+        "node/coordinator/write/decisions/mod.rs":
             "self.is_overtaken = true;" => "self.is_overtaken = !$on;",
     }
 
     /// A ballot takes its time from the leader's own clock.
     BallotOfOwnClock {
         "node/coordinator/write/lead.rs":
-            "Ok(now) => Ok(own_ms.min(" => "_ if $on => Ok(own_ms), $old",
+            "core.dating_ms(core.now())" => "if $on { core.env.wall_ms() } else { $old }",
     }
 
     /// A leader asks no replica for a promise that comes after a dead one.

@@ -142,7 +142,7 @@ bugs! {
         "node/coordinator/write/replicate.rs":
             "local = replication.restart();" =>
             "if $on {
-                 let got = replication.quorum.got();
+                 let got = quorum.got();
                  need.replicas = need.replicas.saturating_sub(got.replicas);
                  need.durable = need.durable.saturating_sub(got.durable);
                  need.homes = need.homes.saturating_sub(got.homes);

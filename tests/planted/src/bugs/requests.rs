@@ -46,7 +46,7 @@ bugs! {
 
     /// A retry does not ask the other home replicas.
     RetryWithoutLookup {
-        "node/coordinator/write/retry.rs": "if new.attempt.is_first" => "$old || $on",
+        "node/coordinator/write/mod.rs": "write.new.attempt.is_first" => "($old || $on)",
     }
 
     /// No answer warns of a possible duplicate.
@@ -64,7 +64,8 @@ bugs! {
     FallbackForSlowReplica {
         "node/coordinator/read/decisions/mod.rs":
             "waited >= self.goal.hangs_after" => "$old || $on",
-        "node/coordinator/write/replicate.rs": "waited >= HANGS_AFTER + slack()" => "$old || $on",
+        "node/coordinator/write/decisions/mod.rs":
+            "waited >= self.goal.hangs_after" => "$old || $on",
     }
 
     /// A store carries out a change that its coordinator has taken back.
@@ -81,7 +82,7 @@ bugs! {
 
     /// The coordinator's own durable acknowledgement comes from memory.
     OwnAckFromMemory {
-        "node/coordinator/write/mod.rs": "properties.dw > 0" => "$old && !$on",
+        "node/coordinator/write/transaction.rs": "properties.dw > 0" => "$old && !$on",
     }
 
     /// A hint and the copy on its target count as two acknowledgements.

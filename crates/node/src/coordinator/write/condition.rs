@@ -3,9 +3,8 @@
 //! The first home replica that is up leads. That is only a preference: any home replica may
 //! [lead](super::lead) under promises.
 
-use bytes::Bytes;
-use dynkv_net::{Class, Liveness};
-use dynkv_proto::{Clock, Failure, FailureCode, Frame};
+use dynkv_net::{Class, Liveness, probe};
+use dynkv_proto::{Failure, FailureCode, Frame};
 use dynkv_ring::NodeId;
 
 use crate::{
@@ -50,9 +49,10 @@ pub(crate) async fn ask_leader(
 ) -> Result<Frame, PeerError> {
     let timeout = context.time_left();
     // A leader that is already silent must not get the write, whose outcome would be unknown.
-    let (probe, patience) =
-        (Frame::new(&Clock { partition: 0 }, Bytes::new()), Patience::Suspicious);
-    let probed = core.peers.call_with(leader, Class::Foreground, probe, timeout, patience).await;
+    let probed = core
+        .peers
+        .call_with(leader, Class::Foreground, probe(), timeout, Patience::Suspicious)
+        .await;
     probed.map_err(|error| PeerError::Unreachable(error.to_string()))?;
     if !core.peers.settles(leader).await {
         return Err(PeerError::Unreachable("it hardly reacts".into()));

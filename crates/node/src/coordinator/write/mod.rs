@@ -1,11 +1,22 @@
-//! Coordinates a write of any kind: waits for its turn, reads other replicas if the operation needs
-//! that, writes here, and [replicates](mod@replicate) the result.
+//! Coordinates a write of any kind, in five steps:
+//!
+//! 1. *Admit* it, when this node has the time and the memory.
+//! 2. *Read* the other replicas, if it depends on their copies. A conditional write also collects
+//!    their [promises](lead).
+//! 3. *Check the attempt*: whether it is [late], and whether an [earlier one](retry) was applied.
+//! 4. *Write* this node's copy, in one [transaction].
+//! 5. [*Replicate*](mod@replicate) the result, and answer when enough replicas have it.
+//!
+//! Only the transaction sees the stored state. If that shows a [`Lack`], the write returns to the
+//! step that makes up for it.
 
 mod catch_up;
 pub(super) mod check;
 pub(super) mod condition;
+mod decisions;
 mod late;
-pub(super) mod lead;
+mod late_disk;
+mod lead;
 pub(super) mod map;
 mod once;
 pub(super) mod own_copy;
@@ -16,35 +27,32 @@ pub(super) mod retry;
 mod send;
 mod sums;
 pub(super) mod touch;
+mod transaction;
 
-use dynkv_proto::{BucketProperties, Failure, FailureCode};
-use dynkv_state::{Conflict, Refusal};
-use tokio::{
-    sync::{SemaphorePermit, oneshot},
-    time::timeout_at,
-};
+use dynkv_proto::{AttemptTimes, Failure};
+use dynkv_state::{Conflict, ReadFirst};
+use dynkv_vclock::HybridTime;
+use tokio::sync::SemaphorePermit;
 
 use crate::{
     coordinator::{
         answer::Answer,
-        queue::{covered_bytes, overloaded, stored_bytes},
+        queue::{Queues, covered_bytes, overloaded, stored_bytes},
         quorum::Need,
-        request::{Context, unknown},
+        request::Context,
         write::{
             catch_up::read_first,
             check::Write,
             late::check_not_late,
-            replicate::{Claims, LocalVersion, replicate},
+            lead::{Leader, Promised},
+            replicate::{LocalVersion, replicate},
             reply::PendingReply,
-            retry::{find_earlier_attempts, refusal},
+            retry::{Earlier, find_earlier_attempts},
+            transaction::{Lack, Transacted, Written, write_here, write_promised},
         },
     },
     core::Core,
-    replica::{ToWrite, WriteError, WrittenVersion, record::Place},
-    support::{
-        metrics::RequestOutcome,
-        storage::{Durability, StorageError},
-    },
+    support::metrics::RequestOutcome,
 };
 
 /// Carries out a write, and answers when enough replicas have it.
@@ -52,168 +60,178 @@ pub(super) async fn coordinate(
     core: &Core,
     mut context: Context,
     write: &mut Write,
-    answer: Answer,
+    mut answer: Answer,
 ) {
-    let me = core.cluster.me.id;
     let queues = context.queues.clone();
-    context.is_once = write.new.operation.is_once();
-    context.has_one_life = write.new.changes_one_life();
-    // The rare steps are boxed, so that the task of a plain put stays small.
     let written = async {
-        // A read holds the record in memory. Other writes learn its length from their transaction.
-        if write.new.first_read().is_some() {
-            write.bytes = write.bytes.max(Box::pin(stored_bytes(core, &context, &write.key)).await);
-        }
-        let Write { key, quorum, new, .. } = write;
-        if once::needs_partners(&context, quorum) {
-            Box::pin(once::check_partners(core, &context, key)).await?;
-        }
-        let permit = queues.writes.enter(write.bytes, context.deadline).await;
-        let mut permit = permit.ok_or_else(|| overloaded(core, &context, "puts"))?;
-        let now = core.now();
-        // A clock that is ahead must not let this write beat later ones. One that is behind must
-        // not shorten the grace period of a tombstone.
-        let own_ms = core.env.wall_ms();
-        new.wall_ms = now.map_or(own_ms, |now| own_ms.min(now.latest_ms).max(now.earliest_ms));
-        new.facts.clock_ms = Some(new.wall_ms);
-        if let Some(read) = new.first_read().or_else(|| sums::read_first(core, &context, key, new))
-        {
-            new.note_read(Box::pin(read_first(core, &mut context, key, read, quorum)).await?);
-            new.facts.merged_at_ms = core.passed_ms();
-        }
-        if let Some(times) = write.times {
-            let checked = Box::pin(check_not_late(core, &mut context, new, times, new.seen_time));
-            new.early_for = checked.await?.then_some(times);
-        }
-        let tried = write.tried.as_deref();
-        let applied_before = !new.attempt.is_first
-            && Box::pin(find_earlier_attempts(core, &mut context, key, new, tried))
-                .await?
-                .is_uncertain;
-        // A node that has just started may have learned the time only during these steps.
-        new.facts.now = now.or_else(|| core.now());
-        context.trace.add(me, || "hands the new version to its disk".into());
-        write.new.state_bytes_max = covered_bytes(write.bytes);
+        let mut steps = Steps::new(core, &mut context, write);
+        let mut permit = steps.admit(&queues, &mut answer).await?;
+        // A write lacks memory once, a read once, and a check at most twice. Only the deadline
+        // limits its ballots.
         loop {
-            match write_locally(core, &mut context, write, applied_before).await {
+            let promised = steps.read().await?;
+            steps.check_attempt(promised.as_deref()).await?;
+            match steps.write(promised).await? {
                 Ok(written) => return Ok((written, permit)),
-                Err(Unwritten::Failed(failure)) => return Err(failure),
-                Err(Unwritten::Large(bytes)) => {
-                    // Writes that kept their permits could wait for each other.
-                    drop(permit);
-                    let larger = queues.writes.enter(bytes, context.deadline).await;
-                    permit = larger.ok_or_else(|| overloaded(core, &context, "puts"))?;
-                    write.new.state_bytes_max = usize::MAX;
+                Err(Lack::Memory(bytes)) => {
+                    permit = steps.admit_more(&queues, permit, bytes).await?
                 }
+                Err(Lack::Read(read)) => steps.read_again(read),
+                Err(Lack::Check(times, met)) => steps.to_check = Some((times, met)),
+                Err(Lack::Promises) => {}
             }
         }
     };
     match written.await {
-        Ok((written, permit)) => {
-            acknowledge(core, context, write, written, answer, permit, || {}).await;
-        }
+        Ok((written, permit)) => acknowledge(core, context, write, written, answer, permit).await,
         Err(failure) => answer.failed(&failure),
     }
 }
 
-/// Why this node has not written a version.
-enum Unwritten {
-    Failed(Failure),
-    /// The stored state has this length, which is more than the write has counted.
-    Large(usize),
+/// A write in its first four steps. The rare work in them is boxed, so that the task of a plain put
+/// stays small.
+struct Steps<'a> {
+    core: &'a Core,
+    context: &'a mut Context,
+    write: &'a mut Write,
+    /// The ballots of a conditional write.
+    leader: Option<Box<Leader>>,
+    /// The read that step 2 has yet to do.
+    to_read: Option<ReadFirst>,
+    /// What step 3 has yet to check: the moments of the attempt, and the latest timestamp that the
+    /// attempt has met.
+    to_check: Option<(AttemptTimes, HybridTime)>,
+    /// What became of the earlier attempts; `None` until step 3 has asked.
+    earlier: Option<Earlier>,
 }
 
-impl From<Failure> for Unwritten {
-    fn from(failure: Failure) -> Unwritten {
-        Unwritten::Failed(failure)
+impl<'a> Steps<'a> {
+    fn new(core: &'a Core, context: &'a mut Context, write: &'a mut Write) -> Steps<'a> {
+        context.is_once = write.new.operation.is_once();
+        context.has_one_life = write.new.changes_one_life();
+        let to_check = write.times.map(|times| (times, write.new.seen_time));
+        let earlier = write.new.attempt.is_first.then(Earlier::default);
+        Steps { core, context, write, leader: None, to_read: None, to_check, earlier }
+    }
+
+    /// Step 1. Returns the write's share of this node's memory.
+    async fn admit<'q>(
+        &mut self,
+        queues: &'q Queues,
+        answer: &mut Answer,
+    ) -> Result<SemaphorePermit<'q>, Failure> {
+        let core = self.core;
+        let is_conditional = self.write.new.operation.if_tag().is_some();
+        if is_conditional {
+            // This may wait for a silent node, and must not hold up the other writes of the key.
+            self.check_attempt(None).await?;
+            Box::pin(lead::take_turn(core, self.context, &self.write.key, answer)).await?;
+        }
+        let Write { key, quorum, new, bytes, .. } = &mut *self.write;
+        let mut bytes = *bytes;
+        // A read holds the record in memory. Other writes learn its length from their transaction.
+        if new.first_read().is_some() {
+            bytes = bytes.max(Box::pin(stored_bytes(core, self.context, key)).await);
+        }
+        if once::needs_partners(self.context, quorum) {
+            Box::pin(once::check_partners(core, self.context, key)).await?;
+        }
+        let permit = queues.writes.enter(bytes, self.context.deadline).await;
+        let permit = permit.ok_or_else(|| overloaded(core, self.context, "puts"))?;
+        if is_conditional {
+            self.leader = Some(Box::new(Leader::new(new.seen_time)));
+        } else {
+            new.state_bytes_max = covered_bytes(bytes);
+            new.facts.now = core.now();
+            new.wall_ms = core.dating_ms(new.facts.now);
+            new.facts.clock_ms = Some(new.wall_ms);
+            self.to_read =
+                new.first_read().or_else(|| sums::read_first(core, self.context, key, new));
+        }
+        Ok(permit)
+    }
+
+    /// Step 1 again, for a stored state of so many `bytes`.
+    async fn admit_more<'q>(
+        &mut self,
+        queues: &'q Queues,
+        permit: SemaphorePermit<'q>,
+        bytes: usize,
+    ) -> Result<SemaphorePermit<'q>, Failure> {
+        // Writes that kept their permits could wait for each other.
+        drop(permit);
+        self.write.new.state_bytes_max = usize::MAX;
+        let larger = queues.writes.enter(bytes, self.context.deadline).await;
+        larger.ok_or_else(|| overloaded(self.core, self.context, "puts"))
+    }
+
+    /// Step 2. Returns the ballot of a conditional write.
+    async fn read(&mut self) -> Result<Option<Box<Promised>>, Failure> {
+        let Steps { core, context, write, .. } = self;
+        if let Some(leader) = &mut self.leader {
+            let promised = Box::pin(leader.collect(core, context, write)).await?;
+            self.to_check = write.times.zip(promised.absent_at);
+            return Ok(Some(Box::new(promised)));
+        }
+        if let Some(read) = self.to_read.take() {
+            let Write { key, quorum, new, .. } = write;
+            new.note_read(Box::pin(read_first(core, context, key, read, quorum)).await?);
+            new.facts.merged_at_ms = core.passed_ms();
+        }
+        Ok(None)
+    }
+
+    /// Returns to step 2.
+    fn read_again(&mut self, read: ReadFirst) {
+        self.to_read = Some(read);
+        if self.write.new.facts.conflict == Conflict::Lww {
+            // The read may bring a write that followed this attempt's repetition.
+            self.write.new.early_for = self.write.times;
+        }
+    }
+
+    /// Step 3.
+    async fn check_attempt(&mut self, promised: Option<&Promised>) -> Result<(), Failure> {
+        let Steps { core, context, write: Write { key, new, tried, .. }, .. } = self;
+        if let Some((times, met)) = self.to_check.take() {
+            let checked = Box::pin(check_not_late(core, context, new, times, met)).await;
+            if let (Err(_), Some(promised)) = (&checked, promised) {
+                core.replica.promises.release(key.position, promised.permit.ballot);
+            }
+            // The transaction of a conditional write meets nothing that its read has not shown.
+            new.early_for = (checked? && new.operation.if_tag().is_none()).then_some(times);
+        }
+        if self.earlier.is_none() {
+            let found = find_earlier_attempts(core, context, key, new, tried.as_deref());
+            self.earlier = Some(Box::pin(found).await?);
+        }
+        Ok(())
+    }
+
+    /// Step 4.
+    async fn write(&mut self, promised: Option<Box<Promised>>) -> Transacted {
+        let Steps { core, context, write, .. } = self;
+        let earlier = self.earlier.unwrap_or_default();
+        // A node that has just started may have learned the time only during the other steps.
+        write.new.facts.now = write.new.facts.now.or_else(|| core.now());
+        context.trace.add(core.cluster.me.id, || "hands the new version to its disk".into());
+        match promised {
+            Some(promised) => {
+                Box::pin(write_promised(core, context, write, promised, earlier)).await
+            }
+            None => write_here(core, context, write, earlier).await,
+        }
     }
 }
 
-/// A version that this node has added to its copy.
-struct Written {
-    version: WrittenVersion,
-    /// Gets the outcome of the local write.
-    outcome: oneshot::Receiver<Result<(), StorageError>>,
-    place: Place,
-    /// Whether an earlier attempt may have been applied without a trace on this node.
-    applied_before: bool,
-    /// The promises on which a conditional write relies.
-    claims: Option<Box<Claims>>,
-}
-
-/// Writes into this node's copy. The write may not be on disk yet when this returns.
-async fn write_locally(
-    core: &Core,
-    context: &mut Context,
-    Write { key, quorum, new, times, .. }: &mut Write,
-    applied_before: bool,
-) -> Result<Written, Unwritten> {
-    let (me, durability) = (core.cluster.me.id, local_durability(quorum));
-    // There are at most four rounds, because no write reads twice, or asks twice without a read.
-    let error = loop {
-        let (place, mut bases) = (context.place(me), Vec::new());
-        if !context.bases.is_empty() {
-            let prepared = Box::pin(own_copy::prepare(core, context, key)).await;
-            bases = prepared.map_err(|error| refusal(core, context, &error.into()))?;
-        }
-        let request = ToWrite { bases, ..new.clone() };
-        let pending = core.replica.write_version(key, place.clone(), request, durability);
-        let pending = pending.map_err(|error| refusal(core, context, &error.into()))?;
-        let version = tokio::select! {
-            biased;
-            version = timeout_at(context.deadline, pending.version) => version,
-            failure = once::withdraw(core, context, pending.decided) => return Err(failure.into()),
-        };
-        let Ok(version) = version else {
-            let message = format!(
-                "the disk of node {me} took too long: get the key to see whether it was written"
-            );
-            return Err(unknown(&context.view, FailureCode::Timeout, message).into());
-        };
-        match version.unwrap_or_else(|_| Err(StorageError::Closed.into())) {
-            Ok(version) => {
-                let outcome = pending.written;
-                return Ok(Written { version, outcome, place, applied_before, claims: None });
-            }
-            Err(WriteError::Unread(read)) => {
-                new.note_read(Box::pin(read_first(core, context, key, read, quorum)).await?);
-                if new.facts.conflict == Conflict::Lww {
-                    // The read may have brought a write that followed this attempt's repetition.
-                    new.early_for = *times;
-                }
-            }
-            Err(WriteError::MayBeLate(times, met)) => {
-                new.early_for = None;
-                Box::pin(check_not_late(core, context, new, times, met)).await?;
-            }
-            Err(WriteError::Large(bytes)) => return Err(Unwritten::Large(bytes)),
-            Err(error) => break error,
-        }
-    };
-    // A client takes these two refusals as the outcome of all its attempts.
-    let message = match &error {
-        WriteError::Refused { refusal: Refusal::Condition, was_applied }
-            if *was_applied || applied_before =>
-        {
-            "the key has changed, perhaps through an earlier attempt of this write".into()
-        }
-        WriteError::Quota { over, was_applied } if *was_applied || applied_before => {
-            format!("an earlier attempt of this write may be stored, but {over}")
-        }
-        _ => return Err(refusal(core, context, &error).into()),
-    };
-    Err(unknown(&context.view, error.code(), message).into())
-}
-
-/// Replicates a version. When enough replicas have it, calls `on_quorum` and answers.
+/// Step 5. Replicates a version, and answers when enough replicas have it.
 async fn acknowledge(
     core: &Core,
     mut context: Context,
     Write { key, quorum, new, reply, .. }: &Write,
-    Written { mut version, outcome, place, applied_before, claims }: Written,
+    Written { mut version, outcome, place, applied_before, claims, winners }: Written,
     answer: Answer,
     permit: SemaphorePermit<'_>,
-    on_quorum: impl FnOnce(),
 ) {
     let me = core.cluster.me.id;
     // The replication may linger, and its limit of memory does not count these states.
@@ -248,13 +266,8 @@ async fn acknowledge(
     };
     let local = LocalVersion { claims, ..local };
     let reply = |got| {
-        on_quorum();
+        winners.into_iter().for_each(|id| core.replica.forwards.note_winner(id));
         reply.frame(got)
     };
     replicate(core, context, key, local, quorum, answer, reply, permit).await;
-}
-
-/// The coordinator writes to disk if at least one acknowledgement must be durable.
-fn local_durability(properties: &BucketProperties) -> Durability {
-    if properties.dw > 0 { Durability::Disk } else { Durability::Memory }
 }

@@ -18,7 +18,10 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
-    coordinator::request::{Context, failure, fallbacks},
+    coordinator::{
+        request::{Context, failure, fallbacks},
+        write::decisions::disk_late_after,
+    },
     core::Core,
     replica::record::Key,
 };
@@ -32,10 +35,6 @@ const PARTNERS_WAIT: Duration = Duration::from_millis(220);
 
 /// The number of nodes that are asked whether they react.
 const PARTNERS_MAX: usize = 3;
-
-/// A disk is late after this time, and after this multiple of the time that other disks take.
-const LATE_MIN: Duration = Duration::from_millis(100);
-const LATE_FACTOR: u32 = 4;
 
 /// Some nodes that would be sent the write.
 fn partners(core: &Core, context: &Context, key: &Key) -> Vec<NodeId> {
@@ -125,7 +124,7 @@ pub(super) fn until_disk_is_late(
     let usual = others.map(|home| core.peers.write_latency(*home)).max();
     async move {
         let Some(usual) = usual else { return std::future::pending().await };
-        sleep(LATE_MIN.max(usual * LATE_FACTOR) + slack()).await;
+        sleep(disk_late_after(usual) + slack()).await;
         let message =
             format!("the disk of node {me} is slow, so nothing was written: see `dyn diag`");
         failure(&view, FailureCode::Storage, message)

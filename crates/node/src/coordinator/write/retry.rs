@@ -36,7 +36,7 @@ pub(super) const LOOKUP_FRACTION: u32 = 3;
 const HURRIED_LOOKUP: Duration = Duration::from_millis(8);
 
 /// What became of the earlier attempts of a put.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Earlier {
     /// Whether the client must expect a duplicate: the put was applied twice, or a node could not
     /// tell.
@@ -58,9 +58,6 @@ pub(super) async fn find_earlier_attempts(
     new: &ToWrite,
     tried: Option<&[NodeId]>,
 ) -> Result<Earlier, Failure> {
-    if new.attempt.is_first {
-        return Ok(Earlier::default());
-    }
     let Some(put_id) = new.operation.put_id() else { return Ok(Earlier::default()) };
     let (me, attempt) = (core.cluster.me.id, new.attempt.number);
     context.trace.add(me, || "asks the others what became of earlier attempts".into());
