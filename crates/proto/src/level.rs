@@ -41,7 +41,7 @@ const FEATURES: [(&str, &str, &str); 12] = [
     ("keepers", "0.1.4", "a large cluster collects garbage while some hosts are down"),
     ("sums", "0.1.5", "counters do not grow with the restarts of nodes"),
     ("one_life", "0.1.6", "buckets may give a map one expiry, and let its delete win"),
-    ("safety", "0.2.0", "with more than three replicas, r and w are majorities by default"),
+    ("safety", "0.2.0", "no repeated put undoes a delete; r and w are majorities by default"),
 ];
 
 /// A level of the protocol. It includes the features with its number and with all lower numbers.
@@ -55,7 +55,8 @@ impl Level {
     /// The level that every cluster must have enabled. No code asks for this level or a lower one.
     pub const FLOOR: Level = Level(11);
 
-    /// From this level on, the defaults of `r` and `w` are majorities.
+    /// From this level on, a repeated put stores a mark, and the defaults of `r` and `w` are
+    /// majorities.
     pub const SAFETY: Level = Level(12);
 
     /// The highest level that this version knows.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use dynkv_vclock::{CausalContext, Siblings};
 
-use crate::{Actor, ChangeId, Lives, MapLife, State, Version};
+use crate::{Actor, ChangeId, Lives, MapLife, PutMark, State, Version};
 
 /// When a state has garbage. An index can store this, and find garbage without reading the states.
 ///
@@ -20,7 +20,8 @@ pub struct Garbage {
     /// Whether the state consists of garbage only. Such a record can be removed without reading
     /// it.
     pub leaves_nothing: bool,
-    /// The first cutoff at which an expired value or the id of a change is due; 0 if none is.
+    /// The first cutoff at which an expired value, a mark or the id of a change is due; 0 if none
+    /// is.
     pub first_cutoff_ms: u64,
     /// The cutoff from which a round removes the whole state; 0 if there is no such cutoff.
     pub last_cutoff_ms: u64,
@@ -46,6 +47,32 @@ impl Garbage {
 
 /// Finds the garbage in `state`.
 pub fn garbage_in(state: &State) -> Garbage {
+    let garbage = garbage_without_marks(state);
+    if !has_marks(state) {
+        return garbage;
+    }
+    let first_cutoff_ms = dated_entries(state).min().map_or(0, |time_ms| time_ms + 1);
+    Garbage { since_ms: 0, leaves_nothing: false, first_cutoff_ms, last_cutoff_ms: 0, ..garbage }
+}
+
+/// A round removes only [dated](date_of) entries from such a state. A mark is due after a minute,
+/// and its round must not take a tombstone along before the grace period has passed.
+fn has_marks(state: &State) -> bool {
+    PutMark::all_in(state.context()).next().is_some()
+}
+
+/// The time of a change or of a mark, whose entry goes by its age.
+fn date_of(actor: &Actor) -> Option<u64> {
+    ChangeId::of(actor).map(ChangeId::time_ms).or_else(|| PutMark::of(actor).map(PutMark::time_ms))
+}
+
+/// The times of the marks, and of the changes that have no live element.
+fn dated_entries(state: &State) -> impl Iterator<Item = u64> {
+    let live: BTreeSet<Actor> = state.siblings().iter().map(|(dot, _)| dot.actor).collect();
+    state.context().actors().filter(move |actor| !live.contains(actor)).filter_map(date_of)
+}
+
+fn garbage_without_marks(state: &State) -> Garbage {
     let siblings = state.siblings();
     let (mut has_untimed, mut is_kept) = (state.context().is_empty(), false);
     let mut cutoffs: Option<(u64, u64)> = None;
@@ -124,11 +151,15 @@ fn live_families(siblings: &Siblings<Actor, Version>) -> BTreeSet<Actor> {
 
 /// The state without garbage: the values that are live at the cutoff, the context entries of their
 /// actors, and the ids of changes from the cutoff on, which may still be retried. `None` if nothing
-/// is left.
+/// is left. A state with [marks](PutMark) loses only its old marks and ids.
 ///
 /// All replicas must have this state, and must refuse older states from then on. Otherwise deleted
 /// values return. An actor whose context entry was removed must not write again.
 pub fn without_garbage(mut state: State, cutoff_ms: u64) -> Option<State> {
+    if has_marks(&state) {
+        state.siblings.compact_with(|actor| date_of(actor).is_none_or(|ms| ms >= cutoff_ms));
+        return (!state.context().is_empty()).then_some(state);
+    }
     state.drop_expired(cutoff_ms);
     let has_elements = state.elements().next().is_some();
     let mut siblings: Siblings<Actor, Version> = state.into();
@@ -143,9 +174,7 @@ pub fn without_garbage(mut state: State, cutoff_ms: u64) -> Option<State> {
     (!siblings.context().is_empty()).then(|| State::from(siblings))
 }
 
-/// The number of changes before `cutoff_ms` that have no live element.
+/// The number of marks before `cutoff_ms`, and of changes before it that have no live element.
 pub fn forgettable_changes(state: &State, cutoff_ms: u64) -> usize {
-    let live: BTreeSet<Actor> = state.siblings().iter().map(|(dot, _)| dot.actor).collect();
-    let dead = state.context().actors().filter(|actor| !live.contains(actor));
-    dead.filter_map(ChangeId::of).filter(|id| id.time_ms() < cutoff_ms).count()
+    dated_entries(state).filter(|time_ms| *time_ms < cutoff_ms).count()
 }

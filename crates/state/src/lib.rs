@@ -16,6 +16,7 @@ mod lives;
 mod map;
 mod map_life;
 mod one_life;
+mod put_mark;
 mod state;
 mod tally;
 mod version;
@@ -35,6 +36,7 @@ pub use map::{
     COUNTER_FIELD, ChangeId, ChangeIdError, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, Field, Replaced,
 };
 pub use map_life::MapLife;
+pub use put_mark::{PUT_MARKS_MAX, PutMark};
 pub use state::{HEADER_BYTES_MAX, Merge, State};
 pub use tally::{TALLIES_MAX, TALLY_START};
 pub use version::{Content, FOREVER_MS, RESERVED_META_PREFIX, Version, VersionHeader, value_hash};

@@ -59,9 +59,10 @@ impl State {
     }
 
     /// The [context](State::context) that a reader gets at `now_ms`. A change with it is no late
-    /// change of a map that the reader has found expired.
+    /// change of a map that the reader has found expired. A put with it replaces all copies of a
+    /// [repeated put](crate::PutMark).
     pub fn context_at(&self, now_ms: u64) -> CausalContext<Actor> {
-        let mut context = self.context().clone();
+        let mut context = self.context_with_handed_marks();
         let life = self.map_life();
         if life.is_open() && !self.shows_map(now_ms) {
             MapLife { was_absent: true, ..life }.add_to(&mut context);

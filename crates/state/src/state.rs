@@ -22,7 +22,8 @@ use dynkv_vclock::{CausalContext, Dot, HybridTime, PutError, Siblings, Written};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    Actor, Conflict, Content, DecodeError, Digest, Lives, MapLife, PutId, Version, VersionHeader,
+    Actor, Conflict, Content, DecodeError, Digest, Lives, MapLife, PutId, PutMark, Version,
+    VersionHeader,
     array::Counted,
     cbor::{from_cbor, to_cbor},
     hollow, tag_of, tally,
@@ -166,6 +167,13 @@ impl State {
         self.siblings.iter().find(|(_, version)| version.put_id == id).map(|(dot, _)| dot)
     }
 
+    /// A dot which shows that the state has or has replaced the put `id`: that of its version, the
+    /// one that a replica has `remembered`, or that of its [mark](PutMark).
+    pub fn trace_of_put(&self, id: PutId, remembered: Option<Dot<Actor>>) -> Option<Dot<Actor>> {
+        let remembered = remembered.filter(|dot| self.context().contains(dot));
+        self.find_put(id).copied().or(remembered).or_else(|| self.find_mark(id).map(PutMark::dot))
+    }
+
     /// Replaces the versions that `context` covers by `version`, which gets a new dot of `actor`.
     ///
     /// Returns the result, and the number of further versions that an `lww` bucket discarded.
@@ -186,6 +194,7 @@ impl State {
         }
         tally::trim(&mut self.siblings, context);
         self.drop_ended_lives();
+        self.drop_replaced_puts();
         Ok((written, self.resolve_conflict(conflict)))
     }
 
@@ -212,6 +221,7 @@ impl State {
         }
         changed |= self.siblings.merge(other.siblings);
         self.drop_ended_lives();
+        self.drop_replaced_puts();
         Merge { changed, discarded: self.resolve_conflict(conflict) }
     }
 

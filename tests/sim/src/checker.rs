@@ -6,7 +6,9 @@ use std::{
 };
 
 use dynkv_proto::{Actor, PutId};
-use dynkv_vclock::{Dot, HybridTime};
+use dynkv_state::PutMark;
+use dynkv_vclock::{CausalContext, Dot, HybridTime};
+use tokio::time::Instant;
 
 use crate::{
     buckets::{Bucket, SIBLINGS_MAX},
@@ -91,6 +93,10 @@ pub fn check(
         }
         siblings_are_bounded(key, ops)
             .map_err(|what| violation("the number of siblings is limited", what))?;
+        let fresh =
+            key.bucket.quorums_meet() && !disk_replaced && (key.bucket.is_durable() || !power_lost);
+        // A `local` write may be on a single home replica.
+        let fresh = fresh && !(key.bucket == Bucket::Local && disk_lost);
         // A write on d disks may be lost with d disks. A write in memory may be lost with the
         // power.
         let disks_lost = disks_lost + u32::from(power_lost && key.bucket.disks(two_disks) == 0);
@@ -98,7 +104,7 @@ pub fn check(
             acknowledged_survive(key, ops, collects_garbage)
                 .map_err(|what| violation("an acknowledged write survives", what))?;
             let last: Vec<_> = ops.last.into_iter().collect();
-            replaced_stays_replaced(ops, &last)
+            replaced_stays_replaced(ops, &last, fresh)
                 .map_err(|what| violation("a replaced value does not come back", what))?;
         }
         // A value that was read from memory may be lost with the memory.
@@ -106,15 +112,11 @@ pub fn check(
             read_values_survive(key, ops)
                 .map_err(|what| violation("a value vanishes only if it is replaced", what))?;
         }
-        let fresh =
-            key.bucket.quorums_meet() && !disk_replaced && (key.bucket.is_durable() || !power_lost);
-        // A `local` write may be on a single home replica.
-        let fresh = fresh && !(key.bucket == Bucket::Local && disk_lost);
         if fresh {
             reads_are_fresh(ops, collects_garbage).map_err(|what| {
                 violation("a read returns every write acknowledged before", what)
             })?;
-            replaced_stays_replaced(ops, &ops.gets)
+            replaced_stays_replaced(ops, &ops.gets, fresh)
                 .map_err(|what| violation("a replaced value is not read again", what))?;
         }
         // The context of a stale read does not cover the session's own last put.
@@ -193,7 +195,7 @@ fn one_dot_one_value(ops: &Operations<'_>) -> Result<(), String> {
 }
 
 /// The context in the answer to a put covers only what its writer knows. Otherwise the writer's
-/// next put would replace siblings that it has not read. A retry may find duplicates of itself, and
+/// next put would replace siblings that it has not read. A retry may find copies of itself, and
 /// cover them.
 fn put_returns_what_its_writer_knows(ops: &Operations<'_>) -> Result<(), String> {
     for put in &ops.puts {
@@ -202,9 +204,16 @@ fn put_returns_what_its_writer_knows(ops: &Operations<'_>) -> Result<(), String>
         };
         let mut expected = put.context.clone();
         expected.insert(*dot);
+        let own_marks = marks(context).filter(|mark| mark.is_for(put.put_id));
+        expected.merge(&CausalContext::from_parts(own_marks.map(|it| (it.dot().actor, 2)), []));
         // Old single dots may be left out. So may collected dots, if the client library retried.
-        let is_right = expected.includes(context) && context.contains(dot);
-        if put.attempts == 1 && !possible_duplicate && !is_right {
+        let is_right = if put.attempts == 1 && !possible_duplicate {
+            expected.includes(context) && context.contains(dot)
+        } else {
+            let mut others = ops.puts.iter().filter(|other| other.put_id != put.put_id);
+            !others.any(|it| covers(ops, context, it.put_id) && !is_covered(ops, it.put_id))
+        };
+        if !is_right {
             return Err(format!("{:?} had read {}, got {}", put.value, put.context, context));
         }
     }
@@ -282,11 +291,32 @@ fn one_value_per_put(ops: &Operations<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether another put, which may have happened, has replaced `dot`.
-fn is_covered(ops: &Operations<'_>, dot: &Dot<Actor>, but: PutId) -> bool {
+fn marks(context: &CausalContext<Actor>) -> impl Iterator<Item = PutMark> {
+    context.actors().filter_map(PutMark::of)
+}
+
+/// Whether `context` has a mark of the put `id`, or a copy of it that was acknowledged or read.
+fn covers(ops: &Operations<'_>, context: &CausalContext<Actor>, id: PutId) -> bool {
+    let read = ops.gets.iter().flat_map(|get| &get.versions).filter(|it| it.put_id == id);
+    let acknowledged = ops.puts.iter().filter_map(|put| match &put.outcome {
+        PutOutcome::Done { dot, .. } if put.put_id == id => Some(dot),
+        _ => None,
+    });
+    marks(context).any(|mark| mark.is_for(id))
+        || acknowledged.chain(read.map(|it| &it.dot)).any(|dot| context.contains(dot))
+}
+
+/// Whether another put, which may have happened, has replaced the put `id`.
+fn is_covered(ops: &Operations<'_>, id: PutId) -> bool {
     ops.puts.iter().any(|put| {
-        put.put_id != but && put.outcome != PutOutcome::NotDone && put.context.contains(dot)
+        put.put_id != id && put.outcome != PutOutcome::NotDone && covers(ops, &put.context, id)
     })
+}
+
+/// Whether replicas may have forgotten the dot of a replaced put. A retry that finds only its mark
+/// answers with the dot of that mark, which goes without a grace period.
+fn may_be_forgotten(dot: &Dot<Actor>, collects_garbage: bool) -> bool {
+    collects_garbage || PutMark::of(&dot.actor).is_some()
 }
 
 fn acknowledged_has_all_copies(key: &Key, ops: &Operations<'_>) -> Result<(), String> {
@@ -310,14 +340,41 @@ fn must_see(ops: &Operations<'_>, get: &GetRecord, put: &PutRecord) -> bool {
         || ops.last.is_some_and(|last| std::ptr::eq(last, get))
 }
 
-/// A replaced value never comes back, not even after the tombstone that replaced it was dropped.
-fn replaced_stays_replaced(ops: &Operations<'_>, gets: &[&GetRecord]) -> Result<(), String> {
+/// Whether `later` must replace every copy of the put `id`. Its context then comes from the answer
+/// to that put, or from a fresh read of it that began after this answer.
+fn knows_whole(ops: &Operations<'_>, later: &PutRecord, id: PutId, are_reads_fresh: bool) -> bool {
+    let Some(put) = ops.puts.iter().find(|put| put.put_id == id) else { return false };
+    let PutOutcome::Done { context, .. } = &put.outcome else { return false };
+    let is_after = |at: Instant| put.ended_at.is_some_and(|ended_at| ended_at <= at);
+    let is_its_read =
+        |get: &&&GetRecord| get.session == later.session && get.context == later.context;
+    let reads = Vec::from_iter(ops.gets.iter().filter(is_its_read));
+    let shows_it = |get: &GetRecord| get.versions.iter().any(|version| version.put_id == id);
+    let is_whole = |get: &GetRecord| is_after(get.began_at) && must_see(ops, get, put);
+    if !reads.iter().all(|get| is_whole(get)) {
+        return false;
+    }
+    let has_answer = later.context == *context && is_after(later.began_at);
+    has_answer || are_reads_fresh && reads.iter().any(|get| shows_it(get))
+}
+
+/// A replaced value never comes back, not under another dot, and not after the tombstone that
+/// replaced it was dropped.
+fn replaced_stays_replaced(
+    ops: &Operations<'_>,
+    gets: &[&GetRecord],
+    are_reads_fresh: bool,
+) -> Result<(), String> {
     for get in gets {
         for version in &get.versions {
             let replaced = ops.puts.iter().find(|put| {
                 let done = matches!(put.outcome, PutOutcome::Done { .. })
                     && put.ended_at.is_some_and(|ended_at| ended_at <= get.began_at);
-                done && must_see(ops, get, put) && put.context.contains(&version.dot)
+                let is_covered = || {
+                    put.context.contains(&version.dot)
+                        || knows_whole(ops, put, version.put_id, are_reads_fresh)
+                };
+                done && must_see(ops, get, put) && is_covered()
             });
             if let Some(put) = replaced {
                 return Err(format!(
@@ -339,25 +396,27 @@ fn acknowledged_survive(
     let Some(last) = ops.last else { return Ok(()) };
     for put in &ops.puts {
         let PutOutcome::Done { dot, time, .. } = &put.outcome else { continue };
-        if !collects_garbage && !last.context.contains(dot) {
+        if !may_be_forgotten(dot, collects_garbage) && !last.context.contains(dot) {
             return Err(format!("no replica knows {dot} ({:?}) any more", put.value));
         }
         let visible =
             last.versions.iter().any(|version| version.dot == *dot || version.put_id == put.put_id);
         let outlived = key.bucket == Bucket::Lww
             && (last.time >= *time || collects_garbage && may_be_outdated(ops, put, *time));
-        if put.value.is_some() && !visible && !outlived && !is_covered(ops, dot, put.put_id) {
+        if put.value.is_some() && !visible && !outlived && !is_covered(ops, put.put_id) {
             return Err(format!("{dot} ({:?}) is gone, and no write had read it", put.value));
         }
     }
     Ok(())
 }
 
-/// Whether another put has a later time, or may have one: its outcome or its final time is unknown.
+/// Whether another put has a later time, or may have one: its outcome is unknown, or it may have
+/// been stored again after `put` began.
 fn may_be_outdated(ops: &Operations<'_>, put: &PutRecord, time: HybridTime) -> bool {
     ops.puts.iter().filter(|other| other.put_id != put.put_id).any(|other| match other.outcome {
-        PutOutcome::Done { time: other, possible_duplicate, .. } => {
-            other >= time || possible_duplicate
+        PutOutcome::Done { time: its_time, possible_duplicate, .. } => {
+            let has_ended_before = other.ended_at.is_some_and(|at| at < put.began_at);
+            its_time >= time || possible_duplicate && !has_ended_before
         }
         PutOutcome::NotDone => false,
         PutOutcome::Unknown => true,
@@ -372,7 +431,7 @@ fn read_values_survive(key: &Key, ops: &Operations<'_>) -> Result<(), String> {
     for version in ops.gets.iter().flat_map(|get| &get.versions) {
         let visible =
             last.versions.iter().any(|now| now.dot == version.dot || now.put_id == version.put_id);
-        if !visible && !is_covered(ops, &version.dot, version.put_id) {
+        if !visible && !is_covered(ops, version.put_id) {
             return Err(format!(
                 "{} ({}) was read once and is gone, and no write had read it",
                 version.dot, version.value
@@ -391,12 +450,14 @@ fn reads_are_fresh(ops: &Operations<'_>, collects_garbage: bool) -> Result<(), S
             else {
                 continue;
             };
-            let gone =
-                collects_garbage && (put.value.is_none() || is_covered(ops, dot, put.put_id));
+            let is_gone = || {
+                may_be_forgotten(dot, collects_garbage)
+                    && (put.value.is_none() || is_covered(ops, put.put_id))
+            };
             if ended_at <= get.began_at
                 && must_see(ops, get, put)
                 && !get.context.contains(dot)
-                && !gone
+                && !is_gone()
             {
                 return Err(format!(
                     "s{} read without {dot} ({:?}), which s{} had been acknowledged before",
@@ -411,11 +472,7 @@ fn reads_are_fresh(ops: &Operations<'_>, collects_garbage: bool) -> Result<(), S
 /// If a session is the only writer of a key, and all its answers were certain, it reads a single
 /// value.
 fn lone_session_reads_one_value(ops: &Operations<'_>) -> Result<(), String> {
-    let certain = ops.puts.iter().all(|put| match put.outcome {
-        PutOutcome::Done { possible_duplicate, .. } => !possible_duplicate,
-        PutOutcome::NotDone => true,
-        PutOutcome::Unknown => false,
-    });
+    let certain = ops.puts.iter().all(|put| put.outcome != PutOutcome::Unknown);
     match ops.gets.iter().find(|get| get.versions.len() > 1) {
         Some(get) if certain => Err(format!("it read {:?}", get.versions)),
         _ => Ok(()),

@@ -74,6 +74,8 @@ pub struct PutRecord {
     pub context_time: HybridTime,
     /// Number of attempts.
     pub attempts: u32,
+    /// Time of the first attempt.
+    pub began_at: Instant,
     /// Time of the answer.
     pub ended_at: Option<Instant>,
     /// The outcome.

@@ -88,8 +88,7 @@ impl Site {
         let write = async |number: usize| {
             let key = format!("k{number}");
             let put = client.put(BUCKET, key.clone(), "v").pw(pw).await.ok()?;
-            // The context of a put does not cover its duplicate.
-            let stays = !number.is_multiple_of(3) || put.possible_duplicate;
+            let stays = !number.is_multiple_of(3);
             if !stays {
                 client.delete(BUCKET, key.clone()).context(&put.context).await.ok()?;
             }

@@ -262,6 +262,7 @@ impl Session {
         let value = (!delete).then(|| format!("s{}v{}", self.number, self.written));
         let put_id = PutId(self.random.random());
         let (replaces, context_time) = context.map(decode).unwrap_or_default();
+        let began_at = Instant::now();
         let record = PutRecord {
             session: self.number,
             key: key.clone(),
@@ -271,6 +272,7 @@ impl Session {
             foreign,
             context_time,
             attempts: 1,
+            began_at,
             ended_at: None,
             outcome: PutOutcome::Unknown,
             missing: None,
@@ -281,7 +283,6 @@ impl Session {
             history.puts.len() - 1
         };
         let what = value.clone().unwrap_or_else(|| "delete".into());
-        let began_at = Instant::now();
         let mut answer = self.attempt(key, context, value.clone(), put_id, false).await;
         lock(&self.history).note_wait(began_at);
         // After an unknown outcome some clients retry, others give up.

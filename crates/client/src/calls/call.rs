@@ -33,6 +33,9 @@ const LAST_ATTEMPT_SHARE: u32 = 8;
 
 /// The end of a call that a node has answered.
 struct Answered {
+    node: NodeId,
+    /// Whether the node has answered an attempt that was not sent as a retry.
+    is_first: bool,
     /// Whether another node got the request later, and may still act on it.
     is_overtaken: bool,
 }
@@ -71,14 +74,16 @@ impl Inner {
         request: impl FnMut(u32, &Attempts) -> Frame + Send,
         read: impl Fn(&Frame) -> Result<Answer<T>, AttemptError> + Send,
     ) -> Result<T, Error> {
-        self.call_overtaking(routing, request, read).await.map(|(value, _)| value)
+        self.call_overtaking(routing, false, request, read).await.map(|(value, _)| value)
     }
 
     /// Like [`call`](Inner::call). Also returns whether another node got the request later, and may
-    /// still act on it.
+    /// still act on it. A request that `needs_mark` accepts only the answer to a retry, once it has
+    /// sent one.
     pub(crate) async fn call_overtaking<T: Send>(
         &self,
         routing: Routing,
+        needs_mark: bool,
         mut request: impl FnMut(u32, &Attempts) -> Frame + Send,
         read: impl Fn(&Frame) -> Result<Answer<T>, AttemptError> + Send,
     ) -> Result<(T, bool), Error> {
@@ -99,17 +104,39 @@ impl Inner {
             time: Time::Enough,
             left: None,
         };
-        let Answered { is_overtaken } = call.run().await?;
+        let is_overtaken = call.run(needs_mark).await?;
         Ok((kept.expect("a call is answered only after `read` has succeeded"), is_overtaken))
     }
 }
 
 impl Call<'_> {
-    async fn run(mut self) -> Result<Answered, Error> {
+    /// Returns whether the answer has overtaken another attempt.
+    async fn run(mut self, needs_mark: bool) -> Result<bool, Error> {
+        let Some(answered) = self.until_answered().await else { return Err(self.into_error()) };
+        if needs_mark && answered.is_first && answered.is_overtaken {
+            let Some(_) = Box::pin(self.repeat_at(answered.node)).await else {
+                return Err(self.into_error());
+            };
+        }
+        Ok(answered.is_overtaken)
+    }
+
+    /// Asks the node that has carried out the first attempt of a put again. Its answer has no mark,
+    /// so a write with that context would leave the copy that a retry may store.
+    async fn repeat_at(&mut self, node: NodeId) -> Option<Answered> {
+        match self.ask_node(&self.inner.view(), node).await {
+            Ok(answered) => Some(answered),
+            Err(NextStep::GiveUp) => None,
+            Err(_) => self.until_answered().await,
+        }
+    }
+
+    /// `None` if no further attempt can help, or the deadline has passed.
+    async fn until_answered(&mut self) -> Option<Answered> {
         let mut pause = PAUSE_FIRST;
         loop {
             match self.ask_all().await {
-                Ok(answered) => return Ok(answered),
+                Ok(answered) => return Some(answered),
                 Err(NextStep::GiveUp) => break,
                 Err(NextStep::RefreshView) => continue,
                 Err(NextStep::SameNode | NextStep::NextNode) => {}
@@ -122,8 +149,8 @@ impl Call<'_> {
                 tokio::select! {
                     biased;
                     Some(ended) = self.open.next() => match self.judge(ended) {
-                        Ok(answered) => return Ok(answered),
-                        Err(NextStep::GiveUp) => return Err(self.attempts.into_error()),
+                        Ok(answered) => return Some(answered),
+                        Err(NextStep::GiveUp) => return None,
                         Err(_) => {}
                     },
                     () = sleep_until(until) => break,
@@ -134,9 +161,10 @@ impl Call<'_> {
             }
             pause = (pause * 2).min(PAUSE_MAX);
         }
-        if let Some(answered) = Box::pin(self.await_earlier()).await {
-            return Ok(answered);
-        }
+        Box::pin(self.await_earlier()).await
+    }
+
+    fn into_error(self) -> Error {
         // So short a wait for a connection, a queue or replicas says nothing about the nodes. But
         // reports hurry a question on purpose if they know that its node is down.
         let was_hurried = matches!(self.routing.target, Target::Partition(_) | Target::Leader(_))
@@ -157,10 +185,10 @@ impl Call<'_> {
             Error::Connect { .. } | Error::NotDone { code: FailureCode::Timeout, .. }
         );
         // Nodes that are down must not hide why the others refuse this client.
-        Err(match self.inner.pool.lapse().filter(|_| is_silence) {
+        match self.inner.pool.lapse().filter(|_| is_silence) {
             Some((node, problem)) => Error::Connect { message: format!("node {node}: {problem}") },
             None => error,
-        })
+        }
     }
 
     fn time_left(&self) -> Duration {
@@ -246,6 +274,7 @@ impl Call<'_> {
         let for_answer = (limit / ANSWER_SHARE + inner.pool.distance(node)).min(limit / 2);
         let frame = (self.request)(millis(limit - for_answer), &self.attempts);
         let frame = inner.scoped(view, frame);
+        let is_first = !self.attempts.is_retry();
         self.attempts.begin();
         self.trace(|trace| {
             trace.asked(node, routing.retry.only_reads(), &inner.reason(view, node, routing));
@@ -268,7 +297,7 @@ impl Call<'_> {
             planned: None,
         };
         self.time = Time::of(limit, attempt.extra());
-        self.open.push(node, inner.ask(connection, node, routing, limit, frame));
+        self.open.push(node, is_first, inner.ask(connection, node, routing, limit, frame));
         match watch {
             Some(watch) => self.wait(&mut attempt, watch).await,
             None => self.end_of(&attempt).await,
@@ -374,12 +403,13 @@ impl Call<'_> {
     }
 
     /// Decodes and records the answer or the error of an attempt.
-    fn judge(&mut self, Ended { node, is_overtaken, result }: Ended) -> Result<Answered, NextStep> {
+    fn judge(&mut self, ended: Ended) -> Result<Answered, NextStep> {
+        let Ended { node, is_overtaken, is_first, result } = ended;
         match result.and_then(|frame| (self.read)(&frame)) {
             Ok(answer) => {
                 self.inner.note_answer(node, self.routing, &answer, self.time);
                 self.trace(|trace| trace.answered(node, answer.trace));
-                Ok(Answered { is_overtaken })
+                Ok(Answered { node, is_first, is_overtaken })
             }
             // The node has not asked about the later attempts, so its answer is not final.
             Err(error) if is_overtaken && self.routing.retry == RetryPolicy::Promised => {

@@ -18,6 +18,8 @@ pub(crate) struct OpenAttempts<'a> {
     open: Vec<(u32, NodeId, Answer<'a>)>,
     /// The number of the latest attempt, also if it has ended.
     latest: u32,
+    /// The number of the latest attempt that was not sent as a retry.
+    first: u32,
 }
 
 /// An attempt that has ended.
@@ -25,6 +27,8 @@ pub(crate) struct Ended {
     pub(crate) node: NodeId,
     /// Whether another node was asked after this one.
     pub(crate) is_overtaken: bool,
+    /// Whether it was not sent as a retry.
+    pub(crate) is_first: bool,
     pub(crate) result: Result<Frame, AttemptError>,
 }
 
@@ -32,9 +36,13 @@ impl<'a> OpenAttempts<'a> {
     pub(crate) fn push(
         &mut self,
         node: NodeId,
+        is_first: bool,
         answer: impl Future<Output = Result<Frame, AttemptError>> + Send + 'a,
     ) {
         self.latest += 1;
+        if is_first {
+            self.first = self.latest;
+        }
         self.open.push((self.latest, node, Box::pin(answer)));
     }
 
@@ -62,6 +70,11 @@ impl<'a> OpenAttempts<'a> {
         });
         let (index, result) = next.await;
         let (number, node, _) = self.open.remove(index);
-        Some(Ended { node, is_overtaken: number != self.latest, result })
+        Some(Ended {
+            node,
+            is_overtaken: number != self.latest,
+            is_first: number == self.first,
+            result,
+        })
     }
 }

@@ -15,6 +15,8 @@ pub(crate) struct Route {
     pub(crate) partition: PartitionId,
     /// Whether it goes to the replica that all clients choose, instead of the fastest one.
     pub(crate) is_at_leader: bool,
+    /// Whether a retry may store a second copy, which only the mark in its answer covers.
+    pub(crate) needs_mark: bool,
     /// See [`Routing`], also for the other fields.
     pub(crate) preferred: Option<NodeId>,
     pub(crate) retry: RetryPolicy,
@@ -46,9 +48,8 @@ impl Inner {
         mut attempt: impl FnMut(u32, &Attempts) -> Attempt + Send,
         read: impl Fn(&Frame) -> Result<Answer<T>, AttemptError> + Send,
     ) -> Result<Written<T>, Error> {
-        let Route { partition, is_at_leader, preferred, retry, deadline, repeat_after, trace } =
-            route;
-        let target = if is_at_leader { Target::Leader } else { Target::Partition }(partition);
+        let Route { partition, preferred, retry, deadline, repeat_after, trace, .. } = route;
+        let target = if route.is_at_leader { Target::Leader } else { Target::Partition }(partition);
         let class = Class::Foreground;
         let routing = Routing { target, preferred, retry, class, deadline, repeat_after, trace };
         let mut first_until = None;
@@ -61,7 +62,7 @@ impl Inner {
             latest_until = early_until;
             frame
         };
-        let written = self.call_overtaking(routing, request, read).await;
+        let written = self.call_overtaking(routing, route.needs_mark, request, read).await;
         let is_unknown = written.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown);
         let abandoned_until =
             if is_unknown { latest_until } else { first_until.filter(|_| is_repeated) };

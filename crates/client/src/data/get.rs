@@ -269,6 +269,7 @@ impl Get {
             let route = Route {
                 partition,
                 is_at_leader,
+                needs_mark: false,
                 preferred: None,
                 retry: RetryPolicy::Put,
                 deadline,

@@ -467,6 +467,7 @@ impl ChangeMap {
         let route = Route {
             partition,
             is_at_leader,
+            needs_mark: false,
             preferred: covered.and_then(|token| token.fastest),
             retry: match delivery {
                 _ if self.restored.is_some() => RetryPolicy::Once,

@@ -125,6 +125,8 @@ impl Write {
         let route = Route {
             partition,
             is_at_leader,
+            // All attempts of a resumed write are retries.
+            needs_mark: !self.retry,
             preferred,
             retry,
             deadline,

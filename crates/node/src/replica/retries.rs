@@ -102,8 +102,8 @@ impl Replica {
     ) -> Result<Option<Dot<Actor>>, StorageError> {
         let Some(record) = record else { return Ok(None) };
         let state = record.decode_state()?;
-        let remembered = self.put_ids().dot(put_id).filter(|dot| state.context().contains(dot));
-        Ok(state.find_put(put_id).copied().or(remembered))
+        let remembered = self.put_ids().dot(put_id);
+        Ok(state.trace_of_put(put_id, remembered))
     }
 
     /// Remembers that puts were applied, here or on another replica.

@@ -242,7 +242,7 @@ impl Replica {
         before: Option<&Record>,
         mut request: ToWrite,
     ) -> Result<(Bytes, Receipt, Option<NewRecord>), WriteError> {
-        let (state, found) = (state_of(before)?, before.map(|record| &record.state));
+        let (mut state, found) = (state_of(before)?, before.map(|record| &record.state));
         self.add_facts(at, found, &mut request);
         let ToWrite { operation, facts, .. } = &request;
         let cutoff_ms = facts.now_ms().saturating_sub(CUTOFF_MARGIN_MS);
@@ -252,6 +252,7 @@ impl Replica {
             self.crowded.note(&at.record);
         }
         let refused = |refusal| WriteError::refused(refusal, was_applied(facts));
+        let actor = before.and_then(|record| record.local_actor);
         let plan = match state.decide(operation, facts) {
             Decision::ReadFirst(read) => return Err(WriteError::Unread(read)),
             Decision::Refused(refusal) => return Err(refused(refusal)),
@@ -259,13 +260,18 @@ impl Replica {
                 self.take_permit(&request, found)?;
                 receipt.time = receipt.time.max(request.seen_time);
                 receipt.twins |= operation.put_id().is_some_and(|id| self.put_ids().has_twins(id));
-                return Ok((found.cloned().unwrap_or_default(), receipt, None));
+                if !receipt.mark.is_some_and(|mark| state.add_mark(mark)) {
+                    return Ok((found.cloned().unwrap_or_default(), receipt, None));
+                }
+                let record = Record { local_actor: actor, state: state.encode() };
+                let encoded = record.state.clone();
+                let weight = Weight::of(&state);
+                return Ok((encoded, receipt, Some(NewRecord::new(record, &state, Some(weight)))));
             }
             Decision::Write(plan) => plan,
         };
         self.check_early(&request, &state)?;
         self.begin_write(&request, found)?;
-        let actor = before.and_then(|record| record.local_actor);
         let mut writer = LocalWriter { replica: self, request: &request, actor };
         let weight = Weight::of(&state);
         let applied = state.apply(plan, &mut writer);

@@ -65,7 +65,8 @@ fn command_for(refusal: &Refusal) -> &'static str {
         Refusal::Map(
             MapError::Tallies(_) | MapError::Entries(_) | MapError::Changes | MapError::NoTime,
         )
-        | Refusal::ExpiredBytes { .. } => " (see `dyn status`)",
+        | Refusal::ExpiredBytes { .. }
+        | Refusal::MarkLimit { .. } => " (see `dyn status`)",
         _ => "",
     }
 }
@@ -85,7 +86,7 @@ impl WriteError {
                 Refusal::SiblingLimit { .. } | Refusal::SiblingBytes { .. } => {
                     FailureCode::SiblingLimit
                 }
-                Refusal::ContextLimit { .. } => FailureCode::TooLarge,
+                Refusal::ContextLimit { .. } | Refusal::MarkLimit { .. } => FailureCode::TooLarge,
                 Refusal::Forgotten | Refusal::Joined => FailureCode::Context,
                 // `Condition` would tell the client that no earlier attempt was applied.
                 Refusal::Map(MapError::Ended | MapError::Changed) => FailureCode::Context,
@@ -93,7 +94,7 @@ impl WriteError {
                 Refusal::Condition => FailureCode::Condition,
                 Refusal::Counter => FailureCode::Overloaded,
                 Refusal::Map(MapError::IsValue) => FailureCode::Invalid,
-                Refusal::Map(MapError::NoTime) => FailureCode::Stale,
+                Refusal::Map(MapError::NoTime) | Refusal::MissingAttempt => FailureCode::Stale,
                 Refusal::Map(MapError::BelowFloor { .. }) => FailureCode::ChangeTime,
                 Refusal::Map(MapError::Busy) => FailureCode::MapBusy,
                 Refusal::Map(MapError::Overflow(_)) => FailureCode::Overflow,

@@ -8,7 +8,8 @@
 use dynkv_vclock::{CausalContext, Dot, Siblings};
 
 use crate::{
-    Actor, ChangeId, Content, Facts, Lives, Put, State, Version, write::writer_context::isolated,
+    Actor, ChangeId, Content, Facts, Lives, Put, PutMark, State, Version, put_mark,
+    write::writer_context::isolated,
 };
 
 /// The lives that the writer of `put` knows after its write, if it has `read` this context.
@@ -100,10 +101,15 @@ pub(super) fn may_be_forgotten(state: &State, put: &Put, facts: &Facts) -> bool 
     let has_read_value = (lives.begun > 0 || writers(read).next().is_some()) && !lives.is_between();
     // A known actor is not enough: a late delete of an earlier life can have brought it back.
     let is_as_old = |it: &Version| !it.tombstone && !it.is_element() && it.life() <= lives.begun;
+    let knows_all = || {
+        let mut versions = read.clone();
+        put_mark::remove(&mut versions, |_| true);
+        state.context().includes(&versions)
+    };
     let knows_life = || {
         known.ended > lives.begun
             || known.ended == 0 && known.floor == 0
-            || state.context().includes(read)
+            || knows_all()
             || state.siblings().values().any(is_as_old)
     };
     let is_known = lives.begun > 0 && lives.begun == known.begun
@@ -128,5 +134,6 @@ pub(super) fn with_life(state: State, id: ChangeId) -> State {
 
 /// The actors of the values and tombstones in `context`.
 fn writers(context: &CausalContext<Actor>) -> impl Iterator<Item = &Actor> {
-    context.actors().filter(|actor| !Lives::is_entry(actor) && ChangeId::of(actor).is_none())
+    let is_entry = |actor: &Actor| Lives::is_entry(actor) || PutMark::of(actor).is_some();
+    context.actors().filter(move |actor| !is_entry(actor) && ChangeId::of(actor).is_none())
 }

@@ -13,6 +13,7 @@ mod map_limits;
 mod operation;
 mod order;
 mod put;
+mod put_marks;
 mod read_first;
 mod refusal;
 mod tallies;
@@ -29,14 +30,15 @@ pub use self::{
     read_first::ReadFirst,
     refusal::Refusal,
 };
-use crate::{Actor, State};
+use crate::{Actor, PutMark, State};
 
 /// What a replica does with an operation.
 #[derive(Debug)]
 pub enum Decision<'a> {
     /// It merges the copies of other replicas, sets [`Facts::merged`], and asks again.
     ReadFirst(ReadFirst),
-    /// It changes nothing, because an earlier attempt has written this put.
+    /// An earlier attempt has written this put, so it only [adds](State::add_mark) the
+    /// [mark](Receipt::mark), if there is one.
     Repeated(Receipt),
     /// It changes nothing.
     Refused(Refusal),
@@ -80,6 +82,8 @@ pub struct Receipt {
     pub time: HybridTime,
     /// Whether the put may be stored more than once.
     pub twins: bool,
+    /// After a put, its mark if it was repeated.
+    pub mark: Option<PutMark>,
     /// The number of concurrent versions that [`Lww`](crate::Conflict::Lww) has discarded.
     pub discarded: usize,
     /// After a change, the quantity of each field that it has incremented.
@@ -161,6 +165,9 @@ impl State {
         actor: Actor,
     ) -> Result<Receipt, Refusal> {
         if let Some(receipt) = self.check(operation, facts)? {
+            if let Some(mark) = receipt.mark {
+                self.add_mark(mark);
+            }
             return Ok(receipt);
         }
         let applied =

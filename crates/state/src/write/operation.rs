@@ -56,7 +56,7 @@ impl Operation {
 pub struct Put {
     /// The new version with its expiry. The write gives it its time and its life.
     pub version: Version,
-    /// The [context](State::context) of the writer's read.
+    /// The [context](State::context_at) of the writer's read.
     pub seen: CausalContext<Actor>,
     /// Write only if the key has this [tag](State::tag_at), and then replace all its values.
     pub if_tag: Option<Digest>,
@@ -64,12 +64,22 @@ pub struct Put {
     pub is_blind: bool,
     /// Whether the value lives at least as long as the expiring versions that it replaces.
     pub keeps_touches: bool,
+    /// Whether another attempt may have stored a copy. The put then stores a
+    /// [`PutMark`](crate::PutMark), which all replicas must understand.
+    pub is_repetition: bool,
 }
 
 impl Put {
     /// A put without a condition.
     pub fn new(version: Version, seen: CausalContext<Actor>) -> Put {
-        Put { version, seen, if_tag: None, is_blind: false, keeps_touches: false }
+        Put {
+            version,
+            seen,
+            if_tag: None,
+            is_blind: false,
+            keeps_touches: false,
+            is_repetition: false,
+        }
     }
 
     /// Deletes what the writer has seen.

@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use dynkv_vclock::{CausalContext, Dot};
 
 use crate::{
-    Actor, Applied, Conflict, Effect, Facts, Lives, MapLife, Put, Receipt, Refusal, State, Version,
-    Writer,
+    Actor, Applied, Conflict, Effect, Facts, Lives, MapLife, Put, PutMark, Receipt, Refusal, State,
+    Version, Writer,
     write::{
-        expired, lives,
+        expired, lives, put_marks,
         tallies::check_reset,
         writer_context::{bounded, replaced_in},
     },
@@ -37,15 +37,16 @@ pub(super) fn check(state: &State, put: &Put, facts: &Facts) -> Result<Option<Re
     if state.siblings().iter().any(|(dot, it)| !put.seen.contains(dot) && !it.is_intact()) {
         return Err(Refusal::Damaged);
     }
-    let remembered = facts.earlier_attempt.filter(|dot| state.context().contains(dot));
-    if let Some(dot) = state.find_put(new.put_id).copied().or(remembered) {
+    if let Some(dot) = state.trace_of_put(new.put_id, facts.earlier_attempt) {
         let is_other = |it: &Version| it.hash != new.hash || it.tombstone != new.tombstone;
         if state.siblings().get(&dot).is_some_and(is_other) {
             return Err(Refusal::IdReused);
         }
         if !facts.renews {
-            return Ok(Some(repeated(state, put, dot, facts)));
+            return repeated(state, put, dot, facts).map(Some);
         }
+    } else if put_marks::has_read_itself(put) {
+        return Err(Refusal::MissingAttempt);
     } else if put.if_tag.is_some_and(|tag| tag != state.tag_at(now_ms)) {
         return Err(Refusal::Condition);
     }
@@ -64,17 +65,27 @@ pub(super) fn check(state: &State, put: &Put, facts: &Facts) -> Result<Option<Re
 }
 
 /// The receipt of a put that an earlier attempt has written under `dot`.
-fn repeated(state: &State, put: &Put, dot: Dot<Actor>, facts: &Facts) -> Receipt {
+fn repeated(state: &State, put: &Put, dot: Dot<Actor>, facts: &Facts) -> Result<Receipt, Refusal> {
     // The writer knows its own value, so its context covers every copy of it.
     let copies = state.siblings().iter().filter(|(_, it)| it.put_id == put.version.put_id);
     let own: CausalContext<Actor> = copies.map(|(copy, _)| *copy).chain([dot]).collect();
-    let twins = own.len() > 1 || facts.earlier_attempt.is_some_and(|known| known != dot);
-    let mut context = bounded(replaced_in(state, &put.seen));
+    let is_forgotten = PutMark::of(&dot.actor).is_some();
+    let twins =
+        own.len() > 1 || is_forgotten || facts.earlier_attempt.is_some_and(|known| known != dot);
+    let mut context = bounded(replaced_in(state, &put.seen, put.version.put_id));
     context.merge(&own);
     lives::after_retry(state, &dot, put.version.tombstone).add_to(&mut context);
     MapLife { ended: state.map_life().ended, ..MapLife::default() }.add_to(&mut context);
-    let time = state.siblings().get(&dot).map(|version| version.time).unwrap_or_default();
-    Receipt { effect: Effect::Repeated, dot: Some(dot), context, time, twins, ..Receipt::default() }
+    let mark = put_marks::own(state, put, facts)?;
+    Ok(Receipt {
+        effect: Effect::Repeated,
+        dot: Some(dot),
+        context: put_marks::add_to_answer(context, mark, facts),
+        time: state.siblings().get(&dot).map(|version| version.time).unwrap_or_default(),
+        twins,
+        mark,
+        ..Receipt::default()
+    })
 }
 
 pub(super) fn apply(
@@ -84,6 +95,8 @@ pub(super) fn apply(
     writer: &mut dyn Writer,
 ) -> Result<Applied, Refusal> {
     let (mut covered, now_ms) = (covered(&state, put, facts), facts.now_ms());
+    let mark = put_marks::own(&state, put, facts)?;
+    put_marks::add_to_write(&mut covered, &state, (put, mark), facts);
     let time = writer.time_after(state.latest_time());
     let mut version = Version { time, ..put.version.clone() };
     if put.keeps_touches {
@@ -118,10 +131,11 @@ pub(super) fn apply(
         effect: Effect::Version,
         dot: Some(written.dot),
         // It covers what the writer has read and written, and no sibling that it has not seen.
-        context: bounded(written.context),
+        context: put_marks::add_to_answer(bounded(written.context), mark, facts),
         time,
         // An earlier attempt leaves no trace in the state once it is replaced and collected.
         twins: facts.renews || facts.earlier_attempt.is_some(),
+        mark,
         discarded,
         ..Receipt::default()
     };
@@ -141,7 +155,7 @@ fn covered<'a>(state: &State, put: &'a Put, facts: &Facts) -> Cow<'a, CausalCont
         Lives::of(state.context()).add_to(&mut covered);
         state.map_life().add_to(&mut covered);
     } else {
-        covered.merge(state.context());
+        covered.merge(&state.context_with_handed_marks());
     }
     Cow::Owned(covered)
 }

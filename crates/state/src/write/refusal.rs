@@ -22,6 +22,12 @@ pub enum Refusal {
     )]
     ContextLimit { entries: usize, limit: usize },
     #[error(
+        "the key remembers {limit} repeated puts, which is the limit: get the key to see whether this one was stored"
+    )]
+    MarkLimit { limit: usize },
+    #[error("an earlier attempt of this put was stored, but this replica lacks it: try again")]
+    MissingAttempt,
+    #[error(
         "the key's expired versions have {bytes} bytes, the limit is {limit}, and too few replicas answer to drop them: try again, or delete the key"
     )]
     ExpiredBytes { bytes: usize, limit: usize },

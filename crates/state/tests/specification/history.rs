@@ -52,6 +52,8 @@ impl Writes {
 pub(crate) struct Read {
     /// The writes that had reached the replica.
     pub(crate) heard: Writes,
+    /// The items of which a repetition had reached the replica.
+    pub(crate) repeated: Writes,
     pub(crate) time: u64,
     /// When garbage was last collected; 0 if it never was.
     pub(crate) collected_at: u64,
@@ -73,6 +75,9 @@ pub(crate) struct Write {
     pub(crate) is_blind: bool,
     pub(crate) is_conditional: bool,
     pub(crate) has_id: bool,
+    /// Whether garbage was collected between an earlier repetition and this one. Real clients stop
+    /// repeating before a mark is collected.
+    pub(crate) is_too_late: bool,
     /// What its client has read.
     pub(crate) read: Read,
     /// The writes that its client has seen, those that their clients have seen, and so on.

@@ -1,5 +1,6 @@
 //! Checks the crate against [`reference`], for all short histories and for long random ones.
 
+mod copies;
 mod future;
 mod history;
 mod logouts;
@@ -114,6 +115,7 @@ fn random_histories(cases: u32) {
     let history = prop_oneof![
         history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Pull(1), Repeat(2), Repeat(3)]]),
         history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Wait, SwitchNetwork, CLEAR], OF_VALUES]),
+        history(&[&[LOGIN, LOGOUT, Repeat(0), Repeat(1), Repeat(2), ReadEarly, Pull(1)]]),
         history(&[OF_BOTH, OF_VALUES]),
         history(&[OF_BOTH, OF_MAPS]),
         history(&[OF_JOINS, &[RESET, Send(Add("y", 1), Unset, WithoutId)]]),

@@ -35,7 +35,7 @@ pub(crate) fn check_read(bucket: Bucket, all: &[Write], read: &Read) {
             assert!(!(is_due && is_safe), "item {} is lost", item.item);
             continue;
         };
-        // A put that was stored twice must be removed twice. A change counts once.
+        // A put is one value. A change counts once.
         let stays = |copy| !heard().any(|by| removes(bucket, all, by, copy));
         let is_left = copies.clone().any(stays) && (item.kind == Put || copies.all(stays));
         assert!(is_left, "item {} is back", item.item);
@@ -70,7 +70,9 @@ fn check_concurrent_delete(bucket: Bucket, all: &[Write], read: &Read) {
         let stays = |it| !heard().any(|by| removes(bucket, all, by, it) && is_kept(it, &by.read));
         assert!(deletes.any(stays), "a concurrent delete is invented");
     } else {
-        let is_seen = |it| heard().any(|by| by.past.has(it));
+        let copies =
+            |delete: &Write| Vec::from_iter(all.iter().filter(|it| it.item == delete.item));
+        let is_seen = |it| heard().any(|by| copies(it).iter().any(|copy| by.past.has(copy)));
         assert!(deletes.all(|it| is_seen(it) || !is_kept(it, read)), "a concurrent delete is lost");
     }
 }
@@ -91,12 +93,20 @@ fn removes(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
         {
             true
         }
-        Put | Delete | Restore | Clear => by.read.heard.has(item),
+        Put | Delete | Restore | Clear => by.read.heard.has(item) || has_read_whole(by, item),
         Assign(field) | Remove(field) => {
             item.field() == Some(field) && by.read.answer.contains_key(&item.item)
         }
         Add(..) | Touch => false,
     }
+}
+
+/// Whether the client of `by` has read a put after a repetition of it. It then knows every `copy`.
+fn has_read_whole(by: &Write, copy: &Write) -> bool {
+    copy.kind == Put
+        && !copy.is_too_late
+        && by.read.answer.contains_key(&copy.item)
+        && by.read.repeated.0 >> copy.item & 1 == 1
 }
 
 /// Whether `by` is allowed to remove `item`. Nothing else is, except time.

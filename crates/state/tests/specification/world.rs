@@ -56,6 +56,7 @@ pub(crate) enum Step {
 struct Replica {
     state: Rc<State>,
     heard: Writes,
+    repeated: Writes,
     actor: Actor,
 }
 
@@ -80,6 +81,8 @@ pub(crate) struct World {
     agreed: Option<JoinStep>,
     /// The increments that are negative.
     negative: Writes,
+    /// The items that were repeated before the last collection.
+    unmarked: Writes,
     is_connected: bool,
     now_ms: u64,
 }
@@ -89,6 +92,7 @@ impl Replica {
         assert_eq!(self.state.clash(&other.state), None);
         Rc::make_mut(&mut self.state).merge((*other.state).clone(), conflict);
         self.heard.0 |= other.heard.0;
+        self.repeated.0 |= other.repeated.0;
     }
 
     fn read(&self, time: u64, world: &World) -> Read {
@@ -111,7 +115,8 @@ impl Replica {
         let fields = self.state.fields_at(time).into_iter();
         let quantities = fields.map(|(name, it)| (name, it.quantity().unwrap())).collect();
         let concurrent_delete = self.state.has_concurrent_delete(time);
-        Read { heard: self.heard, time, collected_at, answer, concurrent_delete, quantities }
+        let Replica { heard, repeated, .. } = *self;
+        Read { heard, repeated, time, collected_at, answer, concurrent_delete, quantities }
     }
 }
 
@@ -134,6 +139,7 @@ impl World {
             early,
             agreed: None,
             negative: Writes(0),
+            unmarked: Writes(0),
             is_connected: false,
             now_ms: PERIOD_MS,
         }
@@ -219,7 +225,8 @@ impl World {
     fn collect(&mut self, at: usize) {
         (0..2 * self.replicas.len()).for_each(|at| self.pull_all(at % self.replicas.len()));
         let left = without_garbage((*self.replicas[at].state).clone(), self.now_ms);
-        let Replica { state, actor, .. } = &mut self.replicas[at];
+        let Replica { state, actor, repeated, .. } = &mut self.replicas[at];
+        self.unmarked = *repeated;
         *state = Rc::new(left.unwrap_or_default());
         if state.context().highest(actor) == 0 {
             actor.1 = self.now_ms;
@@ -280,6 +287,7 @@ impl World {
             is_blind,
             is_conditional,
             has_id: how != How::WithoutId,
+            is_too_late: false,
             read,
             past,
             asked_all: false,
@@ -305,6 +313,7 @@ impl World {
             (Ttl::Window(periods), _) => Ttl::Window(self.end_of(periods)),
             (ttl, _) => ttl,
         };
+        write.is_too_late = self.unmarked.0 >> write.item & 1 == 1;
         let operation = operation(&write, &sent);
         let mut facts = self.facts;
         facts.now = Facts::at(self.now_ms).now;
@@ -321,11 +330,17 @@ impl World {
             self.pull_all(at);
             write.found = self.read(at).0;
         }
-        let Replica { state, heard, actor } = &mut self.replicas[at];
+        let Replica { state, heard, repeated, actor } = &mut self.replicas[at];
+        let as_repeated = u64::from(write.number != write.item) << write.item;
         let applied = match state.decide(&operation, &facts) {
             Decision::Write(plan) => (**state).clone().apply(plan, &mut (*actor, self.now_ms)),
             Decision::Refused(refusal) => Err(refusal),
-            Decision::Repeated(_) => return assert_ne!(write.number, write.item),
+            Decision::Repeated(receipt) => {
+                assert_ne!(write.number, write.item);
+                repeated.0 |= as_repeated;
+                Rc::make_mut(state).add_mark(receipt.mark.expect("a repetition has no mark"));
+                return check_answer(state, &operation, &receipt);
+            }
             Decision::ReadFirst(_) => panic!("a write reads twice"),
         };
         let applied = match applied {
@@ -335,6 +350,7 @@ impl World {
         *state = Rc::new(State::decode(applied.encoded).unwrap());
         write.past.0 = write.read.heard.0 | if write.is_conditional { heard.0 } else { 0 };
         heard.0 |= 1 << write.number;
+        repeated.0 |= as_repeated;
         let seen = self.writes.iter().filter(|it| write.past.has(it));
         write.past.0 |= seen.fold(0, |past, it| past | it.past.0);
         write.left = self.read(at).0;
@@ -343,8 +359,7 @@ impl World {
         self.writes.push(write);
         check_write(self.bucket, &self.writes, self.writes.last().unwrap());
         let state = &self.replicas[at].state;
-        let mut others = state.siblings().iter().filter(|(dot, _)| Some(**dot) != receipt.dot);
-        assert!(!others.any(|(dot, _)| receipt.context.contains(dot)), "an unseen item is covered");
+        check_answer(state, &operation, &receipt);
         for (name, quantity) in receipt.quantities {
             let field = state.fields_at(self.now_ms).remove(&name).unwrap_or_default();
             assert_eq!(
@@ -356,8 +371,29 @@ impl World {
     }
 }
 
-fn operation(write: &Write, &Sent { ref state, id, .. }: &Sent) -> Operation {
-    let (amount, seen) = (write.amount(), state.context().clone());
+/// The writer's next put replaces no other item. After a repetition, it replaces every copy of its
+/// own, also at a replica that has nothing else.
+fn check_answer(state: &State, operation: &Operation, receipt: &Receipt) {
+    let Operation::Put(put) = operation else { return };
+    let next_put = |mut state: State| {
+        let next = Version::new(PutId(0), "0");
+        state.put(Actor(9, 0), &receipt.context, next, Conflict::Siblings).unwrap();
+        state
+    };
+    let left = next_put(state.clone());
+    let mut others = state.siblings().iter().filter(|(_, it)| it.put_id != put.version.put_id);
+    assert!(others.all(|(dot, _)| left.siblings().get(dot).is_some()), "an unseen item is covered");
+    if put.is_repetition {
+        let copy = Dot::new(Actor(8, 0), 1);
+        let apart =
+            Siblings::from_parts([copy].into_iter().collect(), [(copy, put.version.clone())]);
+        assert!(next_put(apart.into()).siblings().get(&copy).is_none(), "an answer misses a copy");
+    }
+}
+
+fn operation(write: &Write, &Sent { ref state, id, dot, .. }: &Sent) -> Operation {
+    let (amount, seen) = (write.amount(), state.context_at(write.read.time));
+    let is_repetition = dot.is_some();
     let mut version = Version::new(id.into(), amount.to_string());
     let mut change = Change::new(id, if write.has_id { Delivery::WithId } else { Delivery::Once });
     change.expiry = match write.ttl {
@@ -374,9 +410,14 @@ fn operation(write: &Write, &Sent { ref state, id, .. }: &Sent) -> Operation {
             let mut put = Put::new(version, seen);
             put.if_tag = write.is_conditional.then(|| state.tag_at(write.read.time));
             (put.is_blind, put.keeps_touches) = (write.is_blind, matches!(write.ttl, Ttl::Keep(_)));
+            put.is_repetition = is_repetition;
             Operation::Put(put)
         }
-        Kind::Delete => Operation::Put(Put::delete(id.into(), seen)),
+        Kind::Delete => {
+            let mut delete = Put::delete(id.into(), seen);
+            delete.is_repetition = is_repetition;
+            Operation::Put(delete)
+        }
         Kind::Touch => Operation::Touch(version.expires_ms().unwrap()),
         Kind::Restore => {
             version.time = HybridTime::from_parts(id.time_ms(), 0);

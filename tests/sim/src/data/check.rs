@@ -300,7 +300,8 @@ impl<'a> Checker<'a> {
 
     /// Whether `first` certainly has an earlier timestamp than `second`.
     fn is_before(&self, first: &Write, second: &Write) -> bool {
-        let ended_ms = self.single_at(first).map(|at| self.clock.ms_at(at) + ROUNDING_MS);
+        let done_at = first.answer.done_at().filter(|_| !self.is_disk_lost);
+        let ended_ms = done_at.map(|at| self.clock.ms_at(at) + ROUNDING_MS);
         self.slack.is_exact && ended_ms.is_some_and(|ms| ms < self.clock.ms_at(second.began_at))
     }
 
@@ -308,11 +309,21 @@ impl<'a> Checker<'a> {
         self.rivals(write).any(|other| !self.is_before(other, write))
     }
 
+    /// Whether each read of a value began after its put was acknowledged. An earlier read may know
+    /// only one of two copies.
+    fn is_read_whole(&self, name: &str) -> bool {
+        let shows_it = |read: &&Read| read.seen.iter().any(|seen| seen.name == name);
+        let mut reads = self.requests.reads.iter().filter(shows_it);
+        let done_at = self.added[name].answer.done_at().filter(|_| !self.is_disk_lost);
+        done_at.is_some_and(|done_at| reads.all(|read| done_at <= read.began_at))
+    }
+
     fn shows_nothing_replaced(&self, read: &Read) -> Result<(), String> {
         let is_done = |write: &Write| write.answer.done_at().is_some_and(|at| at < read.began_at);
         for seen in &read.seen {
-            // A put that took effect twice returns under its other dot. An element must not.
-            let is_it = |gone: &Seen| gone.dot == seen.dot || seen.field.is_some();
+            let is_it = |gone: &Seen| {
+                gone.dot == seen.dot || seen.field.is_some() || self.is_read_whole(&seen.name)
+            };
             let mut replaced = self.replaced.get(seen.name.as_str()).into_iter().flatten();
             let write = self.added[seen.name.as_str()];
             if replaced.any(|(write, gone)| is_done(write) && is_it(gone))
@@ -335,7 +346,8 @@ impl<'a> Checker<'a> {
         let passed = |what| format!("{:?} passed, as if {what}", write.adds);
         self.lacks_nothing(&read).map_err(passed)?;
         // A tag does not tell the two copies of one put apart.
-        read.seen.retain(|seen| self.single_at(self.added[seen.name.as_str()]).is_some());
+        let is_single = |seen: &Seen| self.single_at(self.added[seen.name.as_str()]).is_some();
+        read.seen.retain(|seen| is_single(seen) || self.is_read_whole(&seen.name));
         self.shows_nothing_replaced(&read).map_err(passed)
     }
 

@@ -76,8 +76,7 @@ pub(super) async fn changes(probe: &Probe) -> Judged {
         let (bucket, key) = probe.key(PREFIX, number * BUCKETS.len());
         let stored = probe.done("a put", writer.put(bucket, key.clone(), "v")).await?;
         reported("the report of a put", &key, Some("v")).await?;
-        let read = probe.done("a get", writer.get(bucket, key.clone())).await;
-        let context = if stored.possible_duplicate { read?.context } else { stored.context };
+        let context = stored.context;
         if number.is_multiple_of(2) {
             probe.done("a delete", writer.delete(bucket, key.clone()).context(&context)).await?;
             return reported("the report of a delete", &key, None).await;

@@ -8,6 +8,7 @@ mod advice;
 mod aging;
 mod clients;
 mod conditions;
+mod copies;
 mod counters;
 mod data;
 mod defaults;

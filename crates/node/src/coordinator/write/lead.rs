@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_proto::{Ballot, Conflict, Digest, Failure, FailureCode, State, majority};
 use dynkv_ring::NodeId;
+use dynkv_state::Effect;
 use dynkv_vclock::HybridTime;
 use tokio::time::{Instant, timeout};
 
@@ -230,7 +231,7 @@ impl Promisers {
         let sole_writer = |state| core.replica.promises.sole_writer(key.position, state, discards);
         let predecessor = before.as_ref().and_then(sole_writer);
         let state = &written.version.state;
-        let is_repeated = before.as_ref() == Some(state);
+        let is_repeated = written.version.receipt.effect == Effect::Repeated;
         let mut has_won = earlier.has_won || core.replica.forwards.has_won(put_id);
         // In an lww bucket, a version without a rival has been written again.
         let has_rival = is_repeated && (is_lww || predecessor != Some(put_id));

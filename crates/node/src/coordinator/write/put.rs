@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dynkv_proto::{
-    BucketProperties, ContextToken, Failure, FailureCode, Lifetime, Put, PutWith,
+    BucketProperties, ContextToken, Failure, FailureCode, Level, Lifetime, Put, PutWith,
     RESERVED_META_PREFIX, Version, value_hash,
 };
 use dynkv_state::Operation;
@@ -33,6 +33,7 @@ pub(crate) fn put(
     put.if_tag = request.if_tag;
     put.is_blind = request.put.context.is_empty() && put.if_tag.is_none();
     put.keeps_touches = matches!(lifetime, Lifetime::KeptMs(_));
+    put.is_repetition = !attempt.is_first && context.view.features.level() >= Level::SAFETY;
     let mut write = Write::new(context, key, quorum, Operation::Put(put), bytes);
     (write.new.attempt, write.new.seen_time) = (attempt, token.time);
     (write.times, write.tried) = (request.times, tried);

@@ -205,6 +205,7 @@ impl Session<'_> {
             foreign: false,
             context_time: Default::default(),
             attempts: 0,
+            began_at: Instant::now(),
             ended_at: None,
             outcome: PutOutcome::Unknown,
             missing: None,

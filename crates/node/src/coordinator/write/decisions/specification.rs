@@ -8,7 +8,7 @@ use std::{
 
 use dynkv_quorum::{Contact, Hosts, Need, Quorum, Verdict};
 
-use super::{Answer, Decisions, Effects, Facts, Goal, Problem};
+use super::{Answer, Decisions, Effects, Facts, Goal, LATE_MIN, Problem};
 use Condition::*;
 
 const HOMES: [char; 3] = ['a', 'b', 'c'];
@@ -238,7 +238,8 @@ impl World {
             let preferred = self.holders(|it, _| it.node == it.slot).len();
             self.check(preferred >= 2, "a write passes over a preferred replica");
         }
-        if kind == Kind::SharingHost && copies == BTreeSet::from(['a', 'd']) {
+        let is_late = self.elapsed >= LATE_MIN;
+        if kind == Kind::SharingHost && copies == BTreeSet::from(['a', 'd']) && !is_late {
             let is_near = |(_, at): &(_, Duration)| *at <= self.elapsed + PROMPT;
             let is_other = |(it, _): &&(Contact<char>, _)| !copies.contains(&it.node);
             let may_come = self.due.iter().filter(is_other).any(is_near);

@@ -1,0 +1,135 @@
+//! The copies of a repeated put. These cases need a gateway's second read, or many steps.
+
+use dynkv_state::{vclock::CausalContext, *};
+
+use crate::{BUCKETS, LOGIN, LOGOUT, Step::*, run};
+
+const NOW_MS: u64 = 1000;
+
+fn put(id: u128, seen: CausalContext<Actor>) -> Put {
+    Put::new(Version::new(PutId(id), id.to_string()), seen)
+}
+
+fn repetition(id: u128, seen: CausalContext<Actor>) -> Put {
+    let mut put = put(id, seen);
+    put.is_repetition = true;
+    put
+}
+
+fn write(state: &mut State, node: u64, put: Put) -> Result<Receipt, Refusal> {
+    state.write(&Operation::Put(put), &Facts::at(NOW_MS), Actor(node, 0))
+}
+
+fn ids(state: &State) -> Vec<u128> {
+    let mut ids: Vec<u128> = state.visible().map(|(_, version)| version.put_id.0).collect();
+    ids.sort_unstable();
+    ids
+}
+
+/// The first attempt of the put 1 at one replica, and its repetition at another one.
+fn two_copies() -> (State, State) {
+    let (mut first, mut second) = Default::default();
+    write(&mut first, 1, put(1, CausalContext::new())).unwrap();
+    write(&mut second, 2, repetition(1, CausalContext::new())).unwrap();
+    (first, second)
+}
+
+#[test]
+fn removed_put_stays_removed() {
+    for &bucket in BUCKETS {
+        for removal in [LOGIN, LOGOUT] {
+            // The last repetition is the latest write.
+            run(bucket, 3, &[(0, LOGIN), (1, Repeat(0)), (1, removal), (2, Repeat(1))]);
+        }
+    }
+}
+
+#[test]
+fn first_attempt_stores_no_mark() {
+    let (first, second) = two_copies();
+    assert_eq!((first.context().len(), second.context().len()), (1, 2));
+}
+
+#[test]
+fn context_from_before_the_mark_replaces_both_copies() {
+    let (first, mut both) = two_copies();
+    both.merge(first.clone(), Conflict::Siblings);
+    write(&mut both, 2, put(2, first.context_at(NOW_MS))).unwrap();
+    assert_eq!(ids(&both), [2], "a copy stays");
+}
+
+#[test]
+fn repetition_that_has_read_itself_removes_nothing() {
+    let (mut first, mut second) = two_copies();
+    let read = second.context_at(NOW_MS);
+    let refusal = write(&mut State::default(), 3, repetition(1, read.clone()));
+    assert_eq!(refusal, Err(Refusal::MissingAttempt), "a put is stored after its own repetition");
+    write(&mut first, 1, repetition(1, read.clone())).unwrap();
+    let mut renewing = Facts::at(NOW_MS);
+    renewing.renews = true;
+    second.write(&Operation::Put(repetition(1, read)), &renewing, Actor(2, 0)).unwrap();
+    assert_eq!((ids(&first), ids(&second)), (vec![1], vec![1]), "a put removes itself");
+}
+
+#[test]
+fn late_attempt_finds_the_mark_of_a_replaced_put() {
+    let (_, mut state) = two_copies();
+    let read = state.context_at(NOW_MS);
+    write(&mut state, 2, put(2, read)).unwrap();
+    let receipt = write(&mut state, 2, put(1, CausalContext::new())).unwrap();
+    assert_eq!((receipt.effect, ids(&state)), (Effect::Repeated, vec![2]));
+}
+
+/// The gateways of two puts read again for their repetitions. One put replaces its own first copy.
+#[test]
+fn answer_covers_no_copy_of_a_current_put() {
+    let (mut state, mut behind) = <(State, State)>::default();
+    write(&mut behind, 1, put(1, CausalContext::new())).unwrap();
+    write(&mut state, 2, put(2, CausalContext::new())).unwrap();
+    let first_copy = behind.context_at(NOW_MS);
+    write(&mut state, 2, repetition(1, first_copy.clone())).unwrap();
+    write(&mut behind, 1, repetition(1, CausalContext::new())).unwrap();
+    let answer = write(&mut state, 2, repetition(2, first_copy)).unwrap();
+    write(&mut behind, 1, put(3, answer.context)).unwrap();
+    state.merge(behind, Conflict::Siblings);
+    assert_eq!(ids(&state), [1, 3], "a concurrent put is lost");
+}
+
+#[test]
+fn marks_have_a_limit_and_contexts_stay_short() {
+    let (mut state, mut context) = <(State, CausalContext<Actor>)>::default();
+    for id in 0..20 {
+        context = write(&mut state, 1, repetition(id, context)).unwrap().context;
+    }
+    // The writer, the current mark and eight earlier ones.
+    assert_eq!((context.len(), state.context_at(NOW_MS).len()), (10, 10), "a context grows");
+
+    let mark = state.find_mark(PutId(0)).unwrap().dot().actor;
+    let marks = (20..PUT_MARKS_MAX as u64).map(|number| (Actor(2 * number + 1, mark.1), 1));
+    let full = vclock::Siblings::from_parts(CausalContext::from_parts(marks, []), []);
+    state.merge(full.into(), Conflict::Siblings);
+    let refusal = write(&mut state, 1, repetition(20, context.clone()));
+    assert_eq!(refusal, Err(Refusal::MarkLimit { limit: PUT_MARKS_MAX }));
+    write(&mut state, 1, put(21, context)).unwrap();
+    assert_eq!(ids(&state), [21]);
+}
+
+#[test]
+fn mark_goes_by_its_age_and_leaves_the_tombstone() {
+    let (_, mut state) = two_copies();
+    let delete = Put::delete(PutId(2), state.context_at(NOW_MS));
+    let answer = write(&mut state, 2, delete).unwrap();
+    let garbage = garbage_in(&state);
+    assert_eq!((garbage.first_cutoff_ms, garbage.since_ms), (NOW_MS + 1, 0));
+    assert!(!garbage.leaves_nothing_at(u64::MAX));
+    assert_eq!(without_garbage(state.clone(), NOW_MS), Some(state.clone()), "a mark goes early");
+
+    let mut left = without_garbage(state, NOW_MS + 1).expect("a tombstone goes early");
+    assert_eq!((left.find_mark(PutId(1)), left.siblings().len()), (None, 1));
+    assert!(garbage_in(&left).leaves_nothing);
+
+    let mut later = Facts::at(2 * NOW_MS);
+    later.floor_ms = NOW_MS + 1;
+    let next = left.write(&Operation::Put(put(3, answer.context)), &later, Actor(2, 0)).unwrap();
+    assert_eq!(next.context.len(), 1, "a writer keeps a collected mark");
+}
