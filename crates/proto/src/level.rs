@@ -41,7 +41,7 @@ const FEATURES: [(&str, &str, &str); 12] = [
     ("keepers", "0.1.4", "a large cluster collects garbage while some hosts are down"),
     ("sums", "0.1.5", "counters do not grow with the restarts of nodes"),
     ("one_life", "0.1.6", "buckets may give a map one expiry, and let its delete win"),
-    ("safety", "0.2.0", "no repeated put undoes a delete; r and w are majorities by default"),
+    ("safety", "0.2.0", "no repeated put undoes a delete, and default quorums are majorities"),
 ];
 
 /// A level of the protocol. It includes the features with its number and with all lower numbers.

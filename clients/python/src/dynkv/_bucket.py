@@ -63,7 +63,7 @@ class Stored:
 
     #: Put another value with this context to replace this one.
     context: str
-    #: An earlier attempt may have been carried out as well, so the value may appear twice.
+    #: Two attempts may each have stored a copy. Programs can ignore this: the copies are one value.
     possible_duplicate: bool
     #: For `if_tag`: the tag of the key while this value is its only one.
     tag: str = field(default="", compare=False)

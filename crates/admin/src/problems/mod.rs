@@ -164,6 +164,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         problems.extend(of_zones(view.ring()));
         problems.extend(settings::of_buckets(view.buckets(), view.ring()));
         problems.extend(settings::of_history(view.history()));
+        problems.extend(settings::of_features(view.features(), status));
     }
     problems.extend(survey.quotas.iter().flat_map(settings::of_quotas));
     problems.extend(garbage::of_overdue(view.ring(), &survey.disk_use));

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use dynkv_client::proto::{
-    Buckets, HISTORY_FILL_OF_BUCKETS, are_regions_ready, history_fill, majority,
+    Buckets, Feature, Features, HISTORY_FILL_OF_BUCKETS, are_regions_ready, history_fill, majority,
 };
 use dynkv_client::ring::{History, Membership, NodeId, PartitionCount, Ring};
 
 use super::Severity::{Advice, Warning};
 use super::nodes::shell_word;
 use super::{PARTITIONS_OF_NODE_MIN, Problem};
+use crate::features::NodeFeatures;
 use crate::nodes::NodeStatus;
 use crate::regions::{self, EVEN_OUT, Region};
 use crate::text;
@@ -236,6 +237,26 @@ pub(super) fn of_versions(rows: &[NodeStatus]) -> Option<Problem> {
             "complete the upgrade; `dyn cluster features` shows what it enables",
         )
     })
+}
+
+/// Features that are off, although all nodes know them.
+pub(super) fn of_features(on: &Features, rows: &[NodeStatus]) -> Vec<Problem> {
+    let nodes = NodeFeatures::all(rows);
+    let is_ready = |feature: &Feature| {
+        on.level() < feature.level()
+            && nodes.iter().all(|node| node.knows(feature.number) == Some(true))
+    };
+    let advise = |feature: Feature| {
+        let name = &feature.name;
+        Problem::of(
+            Advice,
+            "feature_off",
+            None,
+            format!("the feature {name} is off; with it, {}", feature.description()),
+            format!("`dyn cluster enable {name}`, which ends the way back to the former version"),
+        )
+    };
+    Feature::known().filter(is_ready).map(advise).collect()
 }
 
 #[cfg(test)]

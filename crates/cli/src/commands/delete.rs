@@ -6,7 +6,7 @@ use dynkv_client::typed::parse_tag;
 use dynkv_client::{Context, Trace};
 
 use crate::address::Address;
-use crate::commands::put::{note_duplicate, print_failure, replace};
+use crate::commands::put::{print_failure, replace};
 use crate::connection::block_on;
 use crate::context::ContextArgument;
 use crate::error::CliError;
@@ -83,9 +83,6 @@ impl Delete {
 
             if deleted.is_some_and(|deleted| deleted > 1) {
                 output::note(format_args!("{address}: deleted {} siblings", deleted.unwrap_or(0)));
-            }
-            if stored.possible_duplicate {
-                note_duplicate(address);
             }
             if self.json {
                 let stored = json::stored(address, &stored, deleted);

@@ -113,9 +113,6 @@ impl Put {
                     replaced.unwrap_or(0)
                 ));
             }
-            if stored.possible_duplicate {
-                note_duplicate(address);
-            }
             if self.json {
                 let tag = serde_json::json!({"tag": stored.tag().to_string()});
                 let stored = json::merged(json::stored(address, &stored, replaced), tag);
@@ -180,12 +177,6 @@ pub(crate) fn print_failure(address: &Address, error: &CliError, as_json: bool) 
         // A closed stdout must not replace the exit code of the write.
         let _ = output::json(&json::failure(Some(address), error));
     }
-}
-
-pub(crate) fn note_duplicate(address: &Address) {
-    output::note(format_args!(
-        "{address}: an earlier attempt may have succeeded, too, so this write may appear twice, as siblings"
-    ));
 }
 
 fn parse_meta(text: &str) -> Result<(String, String), String> {

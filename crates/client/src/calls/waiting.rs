@@ -27,7 +27,7 @@ use crate::calls::attempts::{ATTEMPT_LIMIT_MIN, RetryPolicy};
 const OVERDUE_FACTOR: u32 = 8;
 const OVERDUE_MIN: Duration = Duration::from_millis(100);
 /// The minimum for a write, unless its node is stuck. A healthy disk can stall for longer than
-/// [`OVERDUE_MIN`], and a repeated put may be stored twice.
+/// [`OVERDUE_MIN`], and a repeated put makes its key larger for a while.
 const WRITE_OVERDUE_MIN: Duration = Duration::from_millis(150);
 
 /// A request may take this much longer for each of its bytes.

@@ -457,10 +457,8 @@ pub struct Stored {
     pub homes: u8,
     /// The number of nodes among them that had the write on disk.
     pub durable: u8,
-    /// Whether the value may have been written twice, because a home replica could not tell what
-    /// had become of an earlier attempt.
-    ///
-    /// The second copy can appear as a sibling, even after the value was overwritten.
+    /// Whether two attempts may each have stored a copy. Programs can ignore this: readers see one
+    /// value, and a write that replaces it removes all copies.
     pub possible_duplicate: bool,
     /// The new quantity of each field that a change has incremented, as its coordinator sees it.
     /// `None` for a field [without a quantity](dynkv_proto::Field::quantity).

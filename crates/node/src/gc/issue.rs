@@ -52,7 +52,7 @@ const REST_FACTOR: u32 = 50;
 /// batches.
 const PERIOD_PER_MEMBER: Duration = Duration::from_millis(125);
 
-/// The pause before the rounds for crowded maps. It lets the change that asked for them reach all
+/// The pause before the rounds for crowded keys. It lets the write that asked for them reach all
 /// replicas, and limits their rate.
 const CROWDED_PAUSE: Duration = Duration::from_millis(500);
 
@@ -99,8 +99,8 @@ impl GarbageCollector {
         partitions
     }
 
-    /// Collects the old changes of maps that cannot wait for the next pass, until the node stops.
-    pub(crate) async fn run_for_crowded_maps(self: Arc<Self>) {
+    /// Collects the old changes and marks that cannot wait for the next pass, until the node stops.
+    pub(crate) async fn run_for_crowded_keys(self: Arc<Self>) {
         let core = &self.core;
         loop {
             core.replica.crowded.wake.notified().await;
@@ -110,7 +110,7 @@ impl GarbageCollector {
                 let Some((bucket, key)) = parse_record_key(&record) else { continue };
                 let key = Key::new(bucket, key, view.membership.partitions());
                 if let Err(error) = self.collect_key(&view, &key, |_| true).await {
-                    tracing::debug!(%error, "the old changes of a map were not collected");
+                    tracing::debug!(%error, "the old entries of a context were not collected");
                 }
             }
         }

@@ -200,7 +200,7 @@ fn spawn(
         spawn_measured(core, Work::AntiEntropy, server.anti_entropy.clone().run_repairs()),
         tasks::spawn(server.admission.clone().run()),
         spawn_measured(core, Work::GarbageCollection, server.gc.clone().run()),
-        spawn_measured(core, Work::GarbageCollection, server.gc.clone().run_for_crowded_maps()),
+        spawn_measured(core, Work::GarbageCollection, server.gc.clone().run_for_crowded_keys()),
         spawn_measured(core, Work::GarbageCollection, server.gc.clone().run_joins()),
         spawn_measured(core, Work::GarbageCollection, free_expired_values(core.clone())),
         spawn_measured(core, Work::TreeUpkeep, count_partitions(core.clone())),

@@ -1,4 +1,4 @@
-//! The maps for which garbage collection should not wait for its next pass.
+//! The keys for which garbage collection should not wait for its next pass.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +6,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Limit for the crowded maps noted. Their next change notes the others again.
+/// Limit for the crowded keys noted. Their next write notes the others again.
 const NOTED_MAX: usize = 256;
 
-/// Keys of maps that need a round.
+/// Keys whose old changes or marks need a round.
 #[derive(Default)]
 pub(crate) struct Crowded {
     records: Mutex<BTreeSet<Bytes>>,

@@ -35,7 +35,7 @@ use crate::{
     },
 };
 
-/// A map with this many changes to forget does not wait for the next pass of garbage collection.
+/// A key with so many old changes or marks does not wait for the next pass of garbage collection.
 /// It is below the number of ids that make a map busy, because a busy map gets no further ones.
 const CROWDED_MIN: usize = 32;
 

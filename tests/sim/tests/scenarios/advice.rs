@@ -8,7 +8,7 @@ use std::time::Duration;
 use dynkv_admin::problems::{self, Problem};
 use dynkv_client::Client;
 use dynkv_node::storage::Space;
-use dynkv_proto::{BucketChange, BucketQuorum, Level, Quorum};
+use dynkv_proto::{BucketChange, BucketQuorum, Feature, Level, Quorum};
 use dynkv_ring::{Change, PartitionId};
 use dynkv_sim::{
     disk::Sickness,
@@ -284,6 +284,28 @@ fn old_node_is_upgraded() {
         restart("sim", Level::LATEST);
         sleep(10 * SECOND).await;
         operator.sees_go(&["feature", "versions", "not_serving", "node_down"]).await;
+    });
+}
+
+#[test]
+fn feature_is_enabled_after_the_upgrade() {
+    simulate(async {
+        let mut world = World::new(1, 3);
+        world.hosts.iter_mut().for_each(|host| host.level = Level::FLOOR);
+        world.create_cluster(16, 3, 0).await;
+        let operator = Operator(world.client(5 * SECOND).await);
+        for node in 0..3 {
+            let all = Box::pin(problems::report(&operator.0)).await.problems;
+            assert!(all.iter().all(|problem| problem.code != "feature_off"), "{all:#?}");
+            world.stop(node).await;
+            world.hosts[node].level = Level::SAFETY;
+            world.start(node);
+            sleep(10 * SECOND).await;
+        }
+        operator.reads("feature_off", "`dyn cluster enable safety`").await;
+        let safety = Feature::from_number(Level::SAFETY.0).unwrap();
+        operator.0.propose(safety.to_change(), Vec::new()).await.unwrap();
+        operator.sees_go(&["feature_off"]).await;
     });
 }
 

@@ -192,18 +192,53 @@ fn key_is_rewritten_through_a_hundred_failovers() {
 #[test]
 fn marks_of_a_busy_key_are_collected() {
     simulate(async {
-        let (_world, client) = start(1, 3, Level::LATEST).await;
+        let (world, client) = start(1, 3, Level::LATEST).await;
         let mut context = client.put("plain", "key", "first").await.unwrap().context;
         for number in 0..40 {
             let put = client.put("plain", "key", "v").retry_of(PutId(number));
             context = put.context(&context).await.unwrap().context;
         }
-        assert!(entries(&context) > 8);
-        for _ in 0..2_400 {
-            context = client.put("plain", "key", "v").context(&context).await.unwrap().context;
-            sleep(SECOND / 20).await;
+        let node = world.running().next().unwrap().0;
+        // Many marks get a round of their own. The last ones wait for the next pass.
+        for (writes, pause, entries_max) in
+            [(0, SECOND, 43), (1_600, SECOND / 20, 12), (700, SECOND, 3)]
+        {
+            for _ in 0..writes {
+                context = client.put("plain", "key", "v").context(&context).await.unwrap().context;
+                sleep(pause).await;
+            }
+            let stored = client.inspect_key(node, "plain", "key").await.unwrap().states.remove(0);
+            assert!(stored.context.len() <= entries_max, "{}", stored.context);
+            assert!(stored.context.len() > 40 || writes > 0, "the repetitions have left no marks");
         }
-        let read = client.get("plain", "key").await.unwrap();
-        assert!(entries(&context).max(entries(&read.context)) <= 3);
+        assert!(entries(&context) <= 3);
     });
+}
+
+/// The first node answers late, after a node that is cut off has stored the repetition.
+#[test]
+fn first_answer_does_not_end_a_repeated_put() {
+    for pause_ms in [60, 100, 140, 180] {
+        simulate(async {
+            let (world, client) = start(1, 3, Level::LATEST).await;
+            set_fault(&world, 0, Fault::Cut, true);
+            set_fault(&world, 1, Fault::Pause, true);
+            let write = async |key: String| {
+                let stored = client.put("plain", key.clone(), "first").await.unwrap();
+                remove(&client, "plain", &key, &stored, 0).await;
+                key
+            };
+            let wake = async {
+                sleep(Duration::from_millis(pause_ms)).await;
+                set_fault(&world, 1, Fault::Pause, false);
+            };
+            let writes = join_all((0..48).map(|number| write(number.to_string())));
+            let (keys, ()) = tokio::join!(writes, wake);
+            set_fault(&world, 0, Fault::Cut, false);
+            sleep(20 * SECOND).await;
+            for key in keys {
+                assert_eq!(values(&client, "plain", &key).await, [""; 0], "{pause_ms} ms, {key}");
+            }
+        });
+    }
 }

@@ -224,7 +224,7 @@ pub struct WriteReply {
     /// How many of them had the write on disk.
     #[prost(uint32, tag = "7")]
     pub durable: u32,
-    /// Whether the value may have been written twice. The second copy can appear as a sibling.
+    /// Whether two attempts may each have stored a copy. Programs can ignore this.
     #[prost(bool, tag = "8")]
     pub possible_duplicate: bool,
     /// The tag of the key, unless other values remain beside this write.
