@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Upgrades a cluster of the last release to this checkout and back, under checked requests.
+"""Upgrades a cluster of the last release to this checkout, back, and up for good.
 
 The nodes restart one by one, beside clients and gateways of both versions.
 Fails if a request fails, or if a read differs from the last acknowledged write.
@@ -115,8 +115,14 @@ def restart_all(cluster: Cluster, dyn: Path, version: str, step: Callable[[], No
         print(f"{node} runs {version}", flush=True)
 
 
+def compare_kept(cluster: Cluster, kept: dict[str, object]) -> None:
+    """Checks the data that the features have left."""
+    for name, found in read_kept(cluster).items():
+        expect(name, found, kept[name])
+
+
 def up_and_back(cluster: Cluster, new: Path) -> None:
-    """Upgrades all nodes, uses the features, goes back to the release, and compares all data."""
+    """Upgrades all nodes, goes back, upgrades again with the new level, and compares all data."""
     writers = start_clients(cluster, new)
     with load(writers) as step:
         restart_all(cluster, new, "this checkout", step)
@@ -125,8 +131,11 @@ def up_and_back(cluster: Cluster, new: Path) -> None:
         print("the features work", flush=True)
         step()
         restart_all(cluster, cluster.dyn, RELEASE, step)
-    for name, found in read_kept(cluster).items():
-        expect(name, found, kept[name])
+        compare_kept(cluster, kept)
+        restart_all(cluster, new, "this checkout again", step)
+        cluster.run("cluster enable safety", new)
+        restart_all(cluster, new, "with the feature safety", step)
+    compare_kept(cluster, kept)
     for writer in writers:
         for key in writer.expected:
             writer.check(key)
