@@ -80,7 +80,7 @@ fn repeated(state: &State, put: &Put, dot: Dot<Actor>, facts: &Facts) -> Result<
     Ok(Receipt {
         effect: Effect::Repeated,
         dot: Some(dot),
-        context: put_marks::add_to_answer(context, mark, facts),
+        context: put_marks::add_to_answer(context, (put, mark), facts),
         time: state.siblings().get(&dot).map(|version| version.time).unwrap_or_default(),
         twins,
         mark,
@@ -131,7 +131,7 @@ pub(super) fn apply(
         effect: Effect::Version,
         dot: Some(written.dot),
         // It covers what the writer has read and written, and no sibling that it has not seen.
-        context: put_marks::add_to_answer(bounded(written.context), mark, facts),
+        context: put_marks::add_to_answer(bounded(written.context), (put, mark), facts),
         time,
         // An earlier attempt leaves no trace in the state once it is replaced and collected.
         twins: facts.renews || facts.earlier_attempt.is_some(),

@@ -42,14 +42,15 @@ pub(super) fn add_to_write(
     }
 }
 
-/// Gives the answer its marks. Those before the floor are left out: otherwise a writer that never
-/// reads would store them again after each collection.
+/// Gives the answer its own mark, and those that the writer has sent. Marks before the floor are
+/// left out: otherwise a writer that never reads would store them again after each collection.
 pub(super) fn add_to_answer(
     mut context: CausalContext<Actor>,
-    own: Option<PutMark>,
+    (put, own): (&Put, Option<PutMark>),
     facts: &Facts,
 ) -> CausalContext<Actor> {
-    let is_wanted = |mark: &PutMark| Some(*mark) != own && mark.time_ms() >= facts.floor_ms;
+    let is_sent = |mark: &PutMark| put.seen.contains(&mark.dot()) && Some(*mark) != own;
+    let is_wanted = |mark: &PutMark| is_sent(mark) && mark.time_ms() >= facts.floor_ms;
     let earlier = PutMark::replaced_in(&context).filter(is_wanted).collect();
     put_mark::hand_out(&mut context, own, earlier);
     context

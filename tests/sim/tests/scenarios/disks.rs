@@ -204,6 +204,12 @@ fn writing_thread_reads_no_cold_record() {
         let old = world.hosts[1].disk.snapshot();
         put_all().await;
         end_step(&world, "replacements").await;
+        // Before any put is repeated: the round for its mark would set this disk aside.
+        world.kill(1);
+        world.hosts[1].disk.restore(&old);
+        world.hosts[1].disk.empty_cache();
+        world.start(1);
+        end_step(&world, "an old disk").await;
         (0..3).for_each(|node| world.kill(node));
         for _ in 0..2 {
             for key in keys() {
@@ -213,11 +219,6 @@ fn writing_thread_reads_no_cold_record() {
         }
         (0..3).for_each(|node| world.start(node));
         end_step(&world, "deliveries").await;
-        world.kill(1);
-        world.hosts[1].disk.restore(&old);
-        world.hosts[1].disk.empty_cache();
-        world.start(1);
-        end_step(&world, "an old disk").await;
         for key in keys() {
             let context = client.get(&bucket, key.clone()).await.unwrap().context;
             client.delete(&bucket, key).context(&context).await.unwrap();
