@@ -118,8 +118,8 @@ pub use dynkv_partition::{Marks, Round};
 pub use dynkv_state::{
     Actor, Blob, BucketError, ChangeId, ChangeIdError, Conflict, Content, DecodeError, Delivery,
     Digest, ELEMENTS_MAX, Element, FIELD_BYTES_MAX, FOREVER_MS, Field, Lives, MapLife, Merge,
-    PutId, RESERVED_META_PREFIX, Replaced, State, TALLIES_MAX, TALLY_START, Unread, Version,
-    VersionHeader, display_dot, parse_dot, tag_of, value_hash,
+    PutId, PutMark, RESERVED_META_PREFIX, Replaced, State, TALLIES_MAX, TALLY_START, Unread,
+    Version, VersionHeader, display_dot, parse_dot, tag_of, value_hash,
 };
 pub use emptying::{EmptyingStep, TrackEmptying, TrackEmptyingReply};
 pub use expiring::{Expiring, ExpiringCredential, ExpiringReply};

@@ -42,5 +42,5 @@ pub use tally::{TALLIES_MAX, TALLY_START};
 pub use version::{Content, FOREVER_MS, RESERVED_META_PREFIX, Version, VersionHeader, value_hash};
 pub use write::{
     Applied, Change, Decision, Delivery, Effect, Facts, MapError, MapExpiry, Merged, Now,
-    Operation, Plan, Put, ReadFirst, Receipt, Refusal, Unread, Writer,
+    Operation, Plan, Put, ReadFirst, Receipt, Refusal, Repetition, Unread, Writer,
 };

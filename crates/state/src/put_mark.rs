@@ -4,15 +4,15 @@
 //! Clients get that entry with the counter 2, and their next write stores it. From then on, every
 //! merge drops the copies of that put.
 //!
-//! Invariant: a state has no copy of a put whose mark has the counter 2, and only a write whose
-//! writer has read that put, or has got its answer, stores this counter.
+//! Invariant: a state has no copy whose mark has the counter 2, and only a write whose writer has
+//! read that put, or has got its answer, stores this counter.
 
 use std::collections::BTreeSet;
 
 use dynkv_vclock::{CausalContext, Dot};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{Actor, ChangeId, PutId, State, Version};
+use crate::{Actor, ChangeId, PutId, State, Version, cbor::to_cbor};
 
 /// The two highest bits of the birth of a mark. The others hold its time.
 const MARK: u64 = 0b11 << 62;
@@ -32,14 +32,24 @@ const HANDED_MAX: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PutMark(Actor);
 
-/// Odd, because the entries of [lives](crate::Lives) have the same highest bits and the name 0.
-fn name_of(id: PutId) -> u64 {
+/// The name of the copies that have the context of the first attempt. Names are odd, because the
+/// entries of [lives](crate::Lives) have the same highest bits as a mark, and the name 0.
+pub(crate) fn name_of(id: PutId) -> u64 {
     xxh3_64(&id.0.to_be_bytes()) | 1
 }
 
+/// The name of the copies of [resumed](crate::Repetition::Resumed) attempts with this context.
+pub(crate) fn name_of_read(id: PutId, seen: &CausalContext<Actor>) -> u64 {
+    xxh3_64(&to_cbor(&(id, seen))) | 1
+}
+
 impl PutMark {
-    pub(crate) fn new(id: PutId, time_ms: u64) -> PutMark {
-        PutMark(Actor(name_of(id), MARK | time_ms))
+    pub(crate) fn new(name: u64, time_ms: u64) -> PutMark {
+        PutMark(Actor(name, MARK | time_ms))
+    }
+
+    pub(crate) fn name(self) -> u64 {
+        self.0.0
     }
 
     /// The mark that has this actor, if it is one.
@@ -49,7 +59,7 @@ impl PutMark {
 
     /// Whether it names the put `id`.
     pub fn is_for(self, id: PutId) -> bool {
-        self.0.0 == name_of(id)
+        self.name() == name_of(id)
     }
 
     /// When it was made, in milliseconds since 1970.
@@ -62,12 +72,18 @@ impl PutMark {
         Dot::new(self.0, REPEATED)
     }
 
+    /// Removes all marks. Only without them does the context of a later read include that of an
+    /// earlier one.
+    pub fn remove_from(context: &mut CausalContext<Actor>) {
+        remove(context, |_| true);
+    }
+
     /// Makes `context` replace every copy of the put.
     pub(crate) fn replace_in(self, context: &mut CausalContext<Actor>) {
         context.merge(&CausalContext::from_parts([(self.0, REPLACED)], []));
     }
 
-    /// The marks in `context`, sorted by the names of their puts.
+    /// The marks in `context`, sorted by their names.
     pub(crate) fn all_in(context: &CausalContext<Actor>) -> impl Iterator<Item = PutMark> {
         context.vector().filter_map(|(actor, _)| PutMark::of(actor))
     }
@@ -90,12 +106,12 @@ pub(crate) fn remove(context: &mut CausalContext<Actor>, is_meant: impl Fn(PutMa
 /// Gives the context of a client its marks: all `current` ones, and the latest `earlier` ones.
 pub(crate) fn hand_out(
     context: &mut CausalContext<Actor>,
-    current: impl IntoIterator<Item = PutMark>,
+    current: &[PutMark],
     mut earlier: Vec<PutMark>,
 ) {
-    remove(context, |_| true);
+    PutMark::remove_from(context);
     earlier.sort_by_key(|mark| mark.time_ms());
-    for mark in current.into_iter().chain(earlier.into_iter().rev().take(HANDED_MAX)) {
+    for mark in current.iter().chain(earlier.iter().rev().take(HANDED_MAX)) {
         mark.replace_in(context);
     }
 }
@@ -104,7 +120,7 @@ pub(crate) fn hand_out(
 /// in all attempts, so these have no copies.
 fn name_of_copy(dot: &Dot<Actor>, version: &Version) -> Option<u64> {
     let has_copies = !version.is_element() && ChangeId::of(&dot.actor).is_none();
-    has_copies.then(|| name_of(version.put_id))
+    has_copies.then(|| version.read_name().unwrap_or_else(|| name_of(version.put_id)))
 }
 
 impl State {
@@ -113,9 +129,9 @@ impl State {
         PutMark::all_in(self.context()).find(|mark| mark.is_for(id))
     }
 
-    /// Stores the mark of a [`Receipt`](crate::Receipt). Returns whether it is new.
-    pub fn add_mark(&mut self, mark: PutMark) -> bool {
-        self.siblings.discard(&CausalContext::from_iter([mark.dot()]))
+    /// Stores the marks of a [`Receipt`](crate::Receipt). Returns whether one is new.
+    pub fn add_marks(&mut self, marks: &[PutMark]) -> bool {
+        self.siblings.discard(&marks.iter().map(|mark| mark.dot()).collect())
     }
 
     /// The marks of the versions for which `is_meant` is true, and the other marks.
@@ -127,8 +143,10 @@ impl State {
             return (Vec::new(), Vec::new());
         }
         let meant = self.siblings.iter().filter(|(dot, version)| is_meant(dot, version));
-        let names: BTreeSet<u64> = meant.filter_map(|(dot, it)| name_of_copy(dot, it)).collect();
-        PutMark::all_in(self.context()).partition(|mark| names.contains(&mark.0.0))
+        let names =
+            meant.filter_map(|(dot, it)| Some([name_of_copy(dot, it)?, name_of(it.put_id)]));
+        let names: BTreeSet<u64> = names.flatten().collect();
+        PutMark::all_in(self.context()).partition(|mark| names.contains(&mark.name()))
     }
 
     /// The context for a client that has read all versions.
@@ -136,14 +154,14 @@ impl State {
         let mut context = self.context().clone();
         let (current, earlier) = self.split_marks(|_, _| true);
         if !current.is_empty() || !earlier.is_empty() {
-            hand_out(&mut context, current, earlier);
+            hand_out(&mut context, &current, earlier);
         }
         context
     }
 
     /// Removes the copies of replaced puts. Their dots stay in the context.
     pub(crate) fn drop_replaced_puts(&mut self) {
-        let names: Vec<u64> = PutMark::replaced_in(self.context()).map(|mark| mark.0.0).collect();
+        let names: Vec<u64> = PutMark::replaced_in(self.context()).map(PutMark::name).collect();
         if !names.is_empty() {
             let is_replaced = |name: u64| names.binary_search(&name).is_ok();
             self.siblings.retain(|dot, it| !name_of_copy(dot, it).is_some_and(is_replaced));

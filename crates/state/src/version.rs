@@ -29,6 +29,9 @@ const INCREMENT_OF: &str = "\0increment";
 /// The name under which a value's metadata has its life, unless that is 0.
 const LIFE: &str = "\0life";
 
+/// The name under which the copy of a resumed put has the name of its mark.
+const READ: &str = "\0read";
+
 /// The name that marks the setting of a map's lifetime. It is an element without a field's name.
 const SETTING: &str = "\0setting";
 
@@ -215,6 +218,15 @@ impl Version {
         };
     }
 
+    /// The name of its [mark](crate::PutMark), if that is not the name of its put.
+    pub(crate) fn read_name(&self) -> Option<u64> {
+        self.meta.get(READ)?.parse().ok()
+    }
+
+    pub(crate) fn set_read_name(&mut self, name: u64) {
+        self.meta.insert(READ.into(), name.to_string());
+    }
+
     /// Whether the value has expired, and a replica has freed its bytes.
     pub fn is_hollow(&self) -> bool {
         self.value.is_empty() && self.meta.contains_key(HOLLOW)
@@ -300,7 +312,7 @@ impl VersionHeader {
         version: &Version,
         has_own_lifetime: bool,
     ) -> VersionHeader {
-        let mut header = VersionHeader::without(dot, version, &[HOLLOW, EXPIRES, LIFE]);
+        let mut header = VersionHeader::without(dot, version, &[HOLLOW, EXPIRES, LIFE, READ]);
         if has_own_lifetime
             && version.is_element()
             && (version.expires_ms().is_some() || version.life() > 0)

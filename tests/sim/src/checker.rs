@@ -5,8 +5,7 @@ use std::{
     fmt,
 };
 
-use dynkv_proto::{Actor, PutId};
-use dynkv_state::PutMark;
+use dynkv_proto::{Actor, PutId, PutMark};
 use dynkv_vclock::{CausalContext, Dot, HybridTime};
 use tokio::time::Instant;
 

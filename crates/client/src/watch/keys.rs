@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_proto::{ContextToken, CursorToken, FailureCode, Quorum, majority, most_replicas};
+use dynkv_proto::{
+    ContextToken, CursorToken, FailureCode, PutMark, Quorum, majority, most_replicas,
+};
 use dynkv_ring::{NodeId, PartitionId, Position};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -473,8 +475,7 @@ fn newest(reports: Vec<Report>, read: Option<Fetched>) -> Option<(Fetched, Vec<N
     let digests: Vec<_> = reports.iter().map(|report| (report.node, report.digest)).collect();
     let mut states = reports.into_iter().rev().map(|report| (report.state, Some(report.digest)));
     let first = read.map(|read| (read, None)).or_else(|| states.next())?;
-    let context =
-        |state: &Fetched| Some(ContextToken::decode(state.context.as_bytes()).ok()?.context);
+    let context = |state: &Fetched| Some(token_of(state)?.context);
     let (mut newest, reported) =
         states.fold(first, |newest, state| match (context(&newest.0), context(&state.0)) {
             (Some(known), Some(other)) if other != known && other.includes(&known) => state,
@@ -487,6 +488,13 @@ fn newest(reports: Vec<Report>, read: Option<Fetched>) -> Option<(Fetched, Vec<N
     Some((newest, reporters.map(|(node, _)| node).collect()))
 }
 
+/// The part of a state's context that only its writes change.
+fn token_of(state: &Fetched) -> Option<ContextToken> {
+    let mut token = ContextToken::decode(state.context.as_bytes()).ok()?;
+    PutMark::remove_from(&mut token.context);
+    Some(ContextToken { fastest: None, ..token })
+}
+
 fn bytes_of(state: &Fetched) -> usize {
     state.siblings.iter().map(|sibling| sibling.value.len()).sum()
 }
@@ -497,9 +505,7 @@ fn bytes_of(state: &Fetched) -> usize {
 /// values it is left out, because garbage collection shortens it without changing them.
 fn digest_of(state: &Fetched) -> u64 {
     if state.is_absent() {
-        let token = ContextToken::decode(state.context.as_bytes());
-        let context = token.map(|token| ContextToken { fastest: None, ..token }.encode());
-        return CursorToken::hash(context.as_deref().ok());
+        return CursorToken::hash(token_of(state).map(|token| token.encode()).as_deref());
     }
     let siblings = state.siblings.iter().flat_map(|sibling| {
         let expiry = sibling.expires_ms.unwrap_or(0).to_be_bytes();

@@ -260,7 +260,7 @@ impl Replica {
                 self.take_permit(&request, found)?;
                 receipt.time = receipt.time.max(request.seen_time);
                 receipt.twins |= operation.put_id().is_some_and(|id| self.put_ids().has_twins(id));
-                if !receipt.mark.is_some_and(|mark| state.add_mark(mark)) {
+                if !state.add_marks(&receipt.marks) {
                     return Ok((found.cloned().unwrap_or_default(), receipt, None));
                 }
                 let record = Record { local_actor: actor, state: state.encode() };

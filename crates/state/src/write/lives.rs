@@ -8,7 +8,7 @@
 use dynkv_vclock::{CausalContext, Dot, Siblings};
 
 use crate::{
-    Actor, ChangeId, Content, Facts, Lives, Put, PutMark, State, Version, put_mark,
+    Actor, ChangeId, Content, Facts, Lives, Put, PutMark, State, Version,
     write::writer_context::isolated,
 };
 
@@ -103,7 +103,7 @@ pub(super) fn may_be_forgotten(state: &State, put: &Put, facts: &Facts) -> bool 
     let is_as_old = |it: &Version| !it.tombstone && !it.is_element() && it.life() <= lives.begun;
     let knows_all = || {
         let mut versions = read.clone();
-        put_mark::remove(&mut versions, |_| true);
+        PutMark::remove_from(&mut versions);
         state.context().includes(&versions)
     };
     let knows_life = || {

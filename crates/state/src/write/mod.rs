@@ -26,7 +26,7 @@ pub use self::{
     facts::{Facts, Merged, Now, Writer},
     map_expiry::MapExpiry,
     map_limits::MapError,
-    operation::{Change, Delivery, Operation, Put, Unread},
+    operation::{Change, Delivery, Operation, Put, Repetition, Unread},
     read_first::ReadFirst,
     refusal::Refusal,
 };
@@ -37,8 +37,8 @@ use crate::{Actor, PutMark, State};
 pub enum Decision<'a> {
     /// It merges the copies of other replicas, sets [`Facts::merged`], and asks again.
     ReadFirst(ReadFirst),
-    /// An earlier attempt has written this put, so it only [adds](State::add_mark) the
-    /// [mark](Receipt::mark), if there is one.
+    /// An earlier attempt has written this put, so it only [adds](State::add_marks) the
+    /// [marks](Receipt::marks).
     Repeated(Receipt),
     /// It changes nothing.
     Refused(Refusal),
@@ -82,8 +82,8 @@ pub struct Receipt {
     pub time: HybridTime,
     /// Whether the put may be stored more than once.
     pub twins: bool,
-    /// After a put, its mark if it was repeated.
-    pub mark: Option<PutMark>,
+    /// After a put, its marks if it was repeated.
+    pub marks: Vec<PutMark>,
     /// The number of concurrent versions that [`Lww`](crate::Conflict::Lww) has discarded.
     pub discarded: usize,
     /// After a change, the quantity of each field that it has incremented.
@@ -165,9 +165,7 @@ impl State {
         actor: Actor,
     ) -> Result<Receipt, Refusal> {
         if let Some(receipt) = self.check(operation, facts)? {
-            if let Some(mark) = receipt.mark {
-                self.add_mark(mark);
-            }
+            self.add_marks(&receipt.marks);
             return Ok(receipt);
         }
         let applied =

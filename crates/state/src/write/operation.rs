@@ -64,22 +64,25 @@ pub struct Put {
     pub is_blind: bool,
     /// Whether the value lives at least as long as the expiring versions that it replaces.
     pub keeps_touches: bool,
-    /// Whether another attempt may have stored a copy. The put then stores a
+    /// Set if another attempt may have stored a copy. The put then stores a
     /// [`PutMark`](crate::PutMark), which all replicas must understand.
-    pub is_repetition: bool,
+    pub repetition: Option<Repetition>,
+}
+
+/// What a repeated put knows about its earlier attempts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Repetition {
+    /// They had the same context.
+    SameContext,
+    /// They may have had another one, because each attempt may have read the key for itself.
+    Resumed,
 }
 
 impl Put {
     /// A put without a condition.
     pub fn new(version: Version, seen: CausalContext<Actor>) -> Put {
-        Put {
-            version,
-            seen,
-            if_tag: None,
-            is_blind: false,
-            keeps_touches: false,
-            is_repetition: false,
-        }
+        Put { version, seen, if_tag: None, is_blind: false, keeps_touches: false, repetition: None }
     }
 
     /// Deletes what the writer has seen.

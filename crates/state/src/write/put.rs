@@ -76,14 +76,14 @@ fn repeated(state: &State, put: &Put, dot: Dot<Actor>, facts: &Facts) -> Result<
     context.merge(&own);
     lives::after_retry(state, &dot, put.version.tombstone).add_to(&mut context);
     MapLife { ended: state.map_life().ended, ..MapLife::default() }.add_to(&mut context);
-    let mark = put_marks::own(state, put, facts)?;
+    let marks = put_marks::own(state, put, facts)?;
     Ok(Receipt {
         effect: Effect::Repeated,
         dot: Some(dot),
-        context: put_marks::add_to_answer(context, (put, mark), facts),
+        context: put_marks::add_to_answer(context, put, &marks, facts),
         time: state.siblings().get(&dot).map(|version| version.time).unwrap_or_default(),
         twins,
-        mark,
+        marks,
         ..Receipt::default()
     })
 }
@@ -95,10 +95,13 @@ pub(super) fn apply(
     writer: &mut dyn Writer,
 ) -> Result<Applied, Refusal> {
     let (mut covered, now_ms) = (covered(&state, put, facts), facts.now_ms());
-    let mark = put_marks::own(&state, put, facts)?;
-    put_marks::add_to_write(&mut covered, &state, (put, mark), facts);
+    let marks = put_marks::own(&state, put, facts)?;
+    put_marks::add_to_write(&mut covered, &state, &marks);
     let time = writer.time_after(state.latest_time());
     let mut version = Version { time, ..put.version.clone() };
+    if let Some(name) = put_marks::read_name(put, facts) {
+        version.set_read_name(name);
+    }
     if put.keeps_touches {
         let replaced = state.siblings().iter().filter(|(dot, _)| covered.contains(dot));
         let expiries = replaced.map(|(_, it)| it.expires_ms());
@@ -131,11 +134,11 @@ pub(super) fn apply(
         effect: Effect::Version,
         dot: Some(written.dot),
         // It covers what the writer has read and written, and no sibling that it has not seen.
-        context: put_marks::add_to_answer(bounded(written.context), (put, mark), facts),
+        context: put_marks::add_to_answer(bounded(written.context), put, &marks, facts),
         time,
         // An earlier attempt leaves no trace in the state once it is replaced and collected.
         twins: facts.renews || facts.earlier_attempt.is_some(),
-        mark,
+        marks,
         discarded,
         ..Receipt::default()
     };

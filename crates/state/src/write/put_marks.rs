@@ -1,21 +1,43 @@
 //! The [marks](PutMark) that a put stores, and those that its answer contains.
+//!
+//! Invariant: a mark removes a copy only if the context of that copy was read before the mark was
+//! made. Otherwise two repetitions could read and replace each other's put, and leave nothing.
 
 use std::borrow::Cow;
 
 use dynkv_vclock::CausalContext;
 
-use crate::{Actor, Conflict, Facts, PUT_MARKS_MAX, Put, PutMark, Refusal, State, put_mark};
+use crate::{
+    Actor, Conflict, Facts, PUT_MARKS_MAX, Put, PutMark, Refusal, Repetition, State,
+    put_mark::{self, name_of, name_of_read},
+};
 
-/// The put's own mark: one that the state has, or a new one for a repetition.
-pub(super) fn own(state: &State, put: &Put, facts: &Facts) -> Result<Option<PutMark>, Refusal> {
-    let found = state.find_mark(put.version.put_id);
-    if found.is_some() || !put.is_repetition {
-        return Ok(found);
+/// Whether the put adds marks. In an `lww` bucket, a copy may have discarded a version that no
+/// writer has read, so only a later timestamp may remove it.
+fn adds_marks(put: &Put, facts: &Facts) -> bool {
+    put.repetition.is_some() && facts.conflict == Conflict::Siblings
+}
+
+/// The name of the put's copy, if it may replace what the first attempt has not read.
+pub(super) fn read_name(put: &Put, facts: &Facts) -> Option<u64> {
+    let may_differ = put.repetition == Some(Repetition::Resumed) && !put.seen.is_empty();
+    (may_differ && adds_marks(put, facts)).then(|| name_of_read(put.version.put_id, &put.seen))
+}
+
+/// The put's own marks: those that the state has, or new ones for a repetition.
+pub(super) fn own(state: &State, put: &Put, facts: &Facts) -> Result<Vec<PutMark>, Refusal> {
+    let mut own = Vec::new();
+    for name in [name_of(put.version.put_id)].into_iter().chain(read_name(put, facts)) {
+        if let Some(found) = PutMark::all_in(state.context()).find(|mark| mark.name() == name) {
+            own.push(found);
+        } else if adds_marks(put, facts) {
+            if PutMark::all_in(state.context()).count() >= PUT_MARKS_MAX {
+                return Err(Refusal::MarkLimit { limit: PUT_MARKS_MAX });
+            }
+            own.push(PutMark::new(name, facts.now_ms()));
+        }
     }
-    if PutMark::all_in(state.context()).count() >= PUT_MARKS_MAX {
-        return Err(Refusal::MarkLimit { limit: PUT_MARKS_MAX });
-    }
-    Ok(Some(PutMark::new(put.version.put_id, facts.now_ms())))
+    Ok(own)
 }
 
 /// Whether the writer has read a repetition of this very put. A gateway reads for each attempt.
@@ -28,28 +50,27 @@ pub(super) fn has_read_itself(put: &Put) -> bool {
 pub(super) fn add_to_write(
     covered: &mut Cow<'_, CausalContext<Actor>>,
     state: &State,
-    (put, own): (&Put, Option<PutMark>),
-    facts: &Facts,
+    own: &[PutMark],
 ) {
-    let replaces_all = facts.conflict == Conflict::Lww;
-    let (replaced, _) = state.split_marks(|dot, _| replaces_all || covered.contains(dot));
+    let (replaced, _) = state.split_marks(|dot, _| covered.contains(dot));
     for mark in replaced {
         mark.replace_in(covered.to_mut());
     }
-    if let Some(own) = own {
-        put_mark::remove(covered.to_mut(), |mark| mark.is_for(put.version.put_id));
+    for own in own {
+        put_mark::remove(covered.to_mut(), |mark| mark.name() == own.name());
         covered.to_mut().insert(own.dot());
     }
 }
 
-/// Gives the answer its own mark, and those that the writer has sent. Marks before the floor are
+/// Gives the answer its `own` marks, and those that the writer has sent. Marks before the floor are
 /// left out: otherwise a writer that never reads would store them again after each collection.
 pub(super) fn add_to_answer(
     mut context: CausalContext<Actor>,
-    (put, own): (&Put, Option<PutMark>),
+    put: &Put,
+    own: &[PutMark],
     facts: &Facts,
 ) -> CausalContext<Actor> {
-    let is_sent = |mark: &PutMark| put.seen.contains(&mark.dot()) && Some(*mark) != own;
+    let is_sent = |mark: &PutMark| put.seen.contains(&mark.dot()) && !own.contains(mark);
     let is_wanted = |mark: &PutMark| is_sent(mark) && mark.time_ms() >= facts.floor_ms;
     let earlier = PutMark::replaced_in(&context).filter(is_wanted).collect();
     put_mark::hand_out(&mut context, own, earlier);

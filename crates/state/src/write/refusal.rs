@@ -22,7 +22,7 @@ pub enum Refusal {
     )]
     ContextLimit { entries: usize, limit: usize },
     #[error(
-        "the key remembers {limit} repeated puts, which is the limit: get the key to see whether this one was stored"
+        "the key has {limit} marks of repeated puts, which is the limit: get it, and write it with a new put id. Garbage collection removes the marks when all nodes are up"
     )]
     MarkLimit { limit: usize },
     #[error("an earlier attempt of this put was stored, but this replica lacks it: try again")]

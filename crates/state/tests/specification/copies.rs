@@ -1,6 +1,7 @@
 //! The copies of a repeated put. These cases need a gateway's second read, or many steps.
 
 use dynkv_state::{vclock::CausalContext, *};
+use proptest::{collection::vec, prelude::*};
 
 use crate::{BUCKETS, LOGIN, LOGOUT, Step::*, run};
 
@@ -12,7 +13,7 @@ fn put(id: u128, seen: CausalContext<Actor>) -> Put {
 
 fn repetition(id: u128, seen: CausalContext<Actor>) -> Put {
     let mut put = put(id, seen);
-    put.is_repetition = true;
+    put.repetition = Some(Repetition::Resumed);
     put
 }
 
@@ -101,11 +102,12 @@ fn marks_have_a_limit_and_contexts_stay_short() {
     for id in 0..20 {
         context = write(&mut state, 1, repetition(id, context)).unwrap().context;
     }
-    // The writer, the current mark and eight earlier ones.
-    assert_eq!((context.len(), state.context_at(NOW_MS).len()), (10, 10), "a context grows");
+    // The writer, the two current marks and eight earlier ones.
+    assert_eq!((context.len(), state.context_at(NOW_MS).len()), (11, 11), "a context grows");
 
     let mark = state.find_mark(PutId(0)).unwrap().dot().actor;
-    let marks = (20..PUT_MARKS_MAX as u64).map(|number| (Actor(2 * number + 1, mark.1), 1));
+    let marks = (state.context().len() as u64 - 1..PUT_MARKS_MAX as u64)
+        .map(|number| (Actor(2 * number + 1, mark.1), 1));
     let full = vclock::Siblings::from_parts(CausalContext::from_parts(marks, []), []);
     state.merge(full.into(), Conflict::Siblings);
     let refusal = write(&mut state, 1, repetition(20, context.clone()));
@@ -132,4 +134,73 @@ fn mark_goes_by_its_age_and_leaves_the_tombstone() {
     later.floor_ms = NOW_MS + 1;
     let next = left.write(&Operation::Put(put(3, answer.context)), &later, Actor(2, 0)).unwrap();
     assert_eq!(next.context.len(), 1, "a writer keeps a collected mark");
+}
+
+/// Runs the attempts of puts without a context: each reads at its replica, and replaces what it
+/// finds. Returns the merged replicas.
+fn after_attempts(conflict: Conflict, steps: &[(usize, Option<u128>)]) -> State {
+    let (mut replicas, mut begun) = <([State; 3], Vec<u128>)>::default();
+    for (now_ms, &(at, id)) in (NOW_MS..).zip(steps) {
+        let Some(id) = id else {
+            replicas[at].merge(replicas[(at + 1) % 3].clone(), conflict);
+            continue;
+        };
+        let attempt = if begun.contains(&id) { repetition } else { put };
+        let attempt = Operation::Put(attempt(id, replicas[at].context_at(now_ms)));
+        let mut facts = Facts::at(now_ms);
+        facts.conflict = conflict;
+        replicas[at].write(&attempt, &facts, Actor(at as u64 + 1, 0)).unwrap();
+        begun.push(id);
+    }
+    let mut all = State::default();
+    replicas.into_iter().for_each(|replica| _ = all.merge(replica, conflict));
+    all
+}
+
+#[test]
+fn repetitions_that_read_each_other_both_stay() {
+    let steps = [(0, 1), (1, 2), (0, 1), (1, 2), (1, 1), (0, 2)].map(|(at, id)| (at, Some(id)));
+    assert_eq!(ids(&after_attempts(Conflict::Siblings, &steps)), [1, 2], "no value is left");
+}
+
+#[test]
+fn copy_stays_if_it_has_replaced_an_unread_put() {
+    let steps = [(0, 1), (0, 1), (0, 2), (1, 3), (1, 1)].map(|(at, id)| (at, Some(id)));
+    assert_eq!(ids(&after_attempts(Conflict::Siblings, &steps)), [1, 2]);
+}
+
+/// The last copy of the put 1 discards the put 3, which discards the put 2.
+#[test]
+fn last_write_wins_among_copies() {
+    let steps = [(0, Some(1)), (0, Some(1)), (0, Some(2)), (1, Some(3)), (0, None), (1, Some(1))];
+    let (mut first, mut second) = <(State, State)>::default();
+    let mut facts = Facts::at(NOW_MS);
+    facts.conflict = Conflict::Lww;
+    for (now_ms, (at, id)) in (NOW_MS..).zip(steps) {
+        facts.now = Facts::at(now_ms).now;
+        let attempt = match id {
+            Some(2) => put(2, first.context_at(now_ms)),
+            Some(id) => repetition(id, CausalContext::new()),
+            None => {
+                first.merge(second.clone(), Conflict::Lww);
+                continue;
+            }
+        };
+        let state = if at == 0 { &mut first } else { &mut second };
+        state.write(&Operation::Put(attempt), &facts, Actor(at + 1, 0)).unwrap();
+    }
+    first.merge(second, Conflict::Lww);
+    assert_eq!(ids(&first), [1], "the latest write is lost");
+}
+
+proptest! {
+    #[test]
+    fn attempts_leave_a_value(
+        is_lww: bool,
+        steps in vec((0..3_usize, prop::option::weighted(0.85, 1..5_u128)), 0..24),
+    ) {
+        let conflict = if is_lww { Conflict::Lww } else { Conflict::Siblings };
+        let has_put = steps.iter().any(|(_, id)| id.is_some());
+        prop_assert_eq!(after_attempts(conflict, &steps).is_absent(), !has_put);
+    }
 }

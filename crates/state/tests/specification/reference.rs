@@ -93,7 +93,9 @@ fn removes(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
         {
             true
         }
-        Put | Delete | Restore | Clear => by.read.heard.has(item) || has_read_whole(by, item),
+        Put | Delete | Restore | Clear => {
+            by.read.heard.has(item) || bucket != Bucket::Lww && has_read_whole(by, item)
+        }
         Assign(field) | Remove(field) => {
             item.field() == Some(field) && by.read.answer.contains_key(&item.item)
         }

@@ -338,8 +338,8 @@ impl World {
             Decision::Repeated(receipt) => {
                 assert_ne!(write.number, write.item);
                 repeated.0 |= as_repeated;
-                Rc::make_mut(state).add_mark(receipt.mark.expect("a repetition has no mark"));
-                return check_answer(state, &operation, &receipt);
+                Rc::make_mut(state).add_marks(&receipt.marks);
+                return check_answer(self.bucket, state, &operation, &receipt);
             }
             Decision::ReadFirst(_) => panic!("a write reads twice"),
         };
@@ -359,7 +359,7 @@ impl World {
         self.writes.push(write);
         check_write(self.bucket, &self.writes, self.writes.last().unwrap());
         let state = &self.replicas[at].state;
-        check_answer(state, &operation, &receipt);
+        check_answer(self.bucket, state, &operation, &receipt);
         for (name, quantity) in receipt.quantities {
             let field = state.fields_at(self.now_ms).remove(&name).unwrap_or_default();
             assert_eq!(
@@ -373,7 +373,7 @@ impl World {
 
 /// The writer's next put replaces no other item. After a repetition, it replaces every copy of its
 /// own, also at a replica that has nothing else.
-fn check_answer(state: &State, operation: &Operation, receipt: &Receipt) {
+fn check_answer(bucket: Bucket, state: &State, operation: &Operation, receipt: &Receipt) {
     let Operation::Put(put) = operation else { return };
     let next_put = |mut state: State| {
         let next = Version::new(PutId(0), "0");
@@ -383,7 +383,7 @@ fn check_answer(state: &State, operation: &Operation, receipt: &Receipt) {
     let left = next_put(state.clone());
     let mut others = state.siblings().iter().filter(|(_, it)| it.put_id != put.version.put_id);
     assert!(others.all(|(dot, _)| left.siblings().get(dot).is_some()), "an unseen item is covered");
-    if put.is_repetition {
+    if put.repetition.is_some() && bucket != Bucket::Lww {
         let copy = Dot::new(Actor(8, 0), 1);
         let apart =
             Siblings::from_parts([copy].into_iter().collect(), [(copy, put.version.clone())]);
@@ -393,7 +393,9 @@ fn check_answer(state: &State, operation: &Operation, receipt: &Receipt) {
 
 fn operation(write: &Write, &Sent { ref state, id, dot, .. }: &Sent) -> Operation {
     let (amount, seen) = (write.amount(), state.context_at(write.read.time));
-    let is_repetition = dot.is_some();
+    // With the same context, both kinds must have the same effect.
+    let kind = [Repetition::SameContext, Repetition::Resumed][write.item % 2];
+    let repetition = dot.map(|_| kind);
     let mut version = Version::new(id.into(), amount.to_string());
     let mut change = Change::new(id, if write.has_id { Delivery::WithId } else { Delivery::Once });
     change.expiry = match write.ttl {
@@ -410,12 +412,12 @@ fn operation(write: &Write, &Sent { ref state, id, dot, .. }: &Sent) -> Operatio
             let mut put = Put::new(version, seen);
             put.if_tag = write.is_conditional.then(|| state.tag_at(write.read.time));
             (put.is_blind, put.keeps_touches) = (write.is_blind, matches!(write.ttl, Ttl::Keep(_)));
-            put.is_repetition = is_repetition;
+            put.repetition = repetition;
             Operation::Put(put)
         }
         Kind::Delete => {
             let mut delete = Put::delete(id.into(), seen);
-            delete.is_repetition = is_repetition;
+            delete.repetition = repetition;
             Operation::Put(delete)
         }
         Kind::Touch => Operation::Touch(version.expires_ms().unwrap()),

@@ -5,7 +5,7 @@ use dynkv_proto::{
     BucketProperties, ContextToken, Failure, FailureCode, Level, Lifetime, Put, PutWith,
     RESERVED_META_PREFIX, Version, value_hash,
 };
-use dynkv_state::Operation;
+use dynkv_state::{Operation, Repetition};
 
 use crate::{
     coordinator::{
@@ -33,7 +33,12 @@ pub(crate) fn put(
     put.if_tag = request.if_tag;
     put.is_blind = request.put.context.is_empty() && put.if_tag.is_none();
     put.keeps_touches = matches!(lifetime, Lifetime::KeptMs(_));
-    put.is_repetition = !attempt.is_first && context.view.features.level() >= Level::SAFETY;
+    if !attempt.is_first && context.view.features.level() >= Level::SAFETY {
+        // Only the call that has made the earlier attempts knows their nodes.
+        let is_same_call = tried.is_some();
+        put.repetition =
+            Some(if is_same_call { Repetition::SameContext } else { Repetition::Resumed });
+    }
     let mut write = Write::new(context, key, quorum, Operation::Put(put), bytes);
     (write.new.attempt, write.new.seen_time) = (attempt, token.time);
     (write.times, write.tried) = (request.times, tried);
