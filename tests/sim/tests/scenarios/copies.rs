@@ -56,7 +56,7 @@ fn set_fault(world: &World, host: usize, fault: Fault, is_on: bool) {
         Fault::Cut => world.network.clear(),
         Fault::Pause => world.set_paused(host, is_on),
         Fault::HangingDisk => {
-            world.hosts[host].disk.set_sickness(is_on.then_some(Sickness::Hanging))
+            world.hosts[host].disk.set_sickness(is_on.then_some(Sickness::Hanging));
         }
     }
 }

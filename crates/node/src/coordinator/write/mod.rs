@@ -74,7 +74,7 @@ pub(super) async fn coordinate(
             match steps.write(promised).await? {
                 Ok(written) => return Ok((written, permit)),
                 Err(Lack::Memory(bytes)) => {
-                    permit = steps.admit_more(&queues, permit, bytes).await?
+                    permit = steps.admit_more(&queues, permit, bytes).await?;
                 }
                 Err(Lack::Read(read)) => steps.read_again(read),
                 Err(Lack::Check(times, met)) => steps.to_check = Some((times, met)),
