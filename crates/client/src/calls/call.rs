@@ -113,10 +113,9 @@ impl Call<'_> {
     /// Returns whether the answer has overtaken another attempt.
     async fn run(mut self, needs_mark: bool) -> Result<bool, Error> {
         let Some(answered) = self.until_answered().await else { return Err(self.into_error()) };
-        if needs_mark && answered.is_first && answered.is_overtaken {
-            let Some(_) = Box::pin(self.repeat_at(answered.node)).await else {
-                return Err(self.into_error());
-            };
+        let lacks_mark = needs_mark && answered.is_first && answered.is_overtaken;
+        if lacks_mark && Box::pin(self.repeat_at(answered.node)).await.is_none() {
+            return Err(self.into_error());
         }
         Ok(answered.is_overtaken)
     }

@@ -72,7 +72,7 @@ fn repeated(state: &State, put: &Put, dot: Dot<Actor>, facts: &Facts) -> Result<
     let is_forgotten = PutMark::of(&dot.actor).is_some();
     let twins =
         own.len() > 1 || is_forgotten || facts.earlier_attempt.is_some_and(|known| known != dot);
-    let mut context = bounded(replaced_in(state, &put.seen, put.version.put_id));
+    let mut context = bounded(replaced_in(state, &put.seen));
     context.merge(&own);
     lives::after_retry(state, &dot, put.version.tombstone).add_to(&mut context);
     MapLife { ended: state.map_life().ended, ..MapLife::default() }.add_to(&mut context);

@@ -6,7 +6,7 @@
 
 use dynkv_vclock::{CausalContext, Dot};
 
-use crate::{Actor, Lives, PutId, State};
+use crate::{Actor, State};
 
 /// Limit for the single dots of one actor in a writer's context. Each takes about 22 characters.
 const ISOLATED_MAX: usize = 8;
@@ -29,24 +29,14 @@ pub(super) fn bounded(context: CausalContext<Actor>) -> CausalContext<Actor> {
 ///
 /// A retry replaces nothing, but may carry a later context than the attempt that was applied: a
 /// gateway reads the key anew for each attempt that has none.
-///
-/// If a repeated put other than `own` is current, all versions are left out. One of them may be an
-/// earlier copy of that put, and a write that covers one copy replaces all.
-pub(super) fn replaced_in(
-    state: &State,
-    context: &CausalContext<Actor>,
-    own: PutId,
-) -> CausalContext<Actor> {
-    let (of_others, _) = state.split_marks(|_, version| version.put_id != own);
-    let is_safe = |actor: &Actor| of_others.is_empty() || Lives::is_entry(actor);
-    let vector = context.vector().filter(|(actor, _)| is_safe(actor)).map(|(actor, counter)| {
+pub(super) fn replaced_in(state: &State, context: &CausalContext<Actor>) -> CausalContext<Actor> {
+    let vector = context.vector().map(|(actor, counter)| {
         let current = state.siblings().iter().filter(|(dot, _)| dot.actor == *actor);
         let known = counter.min(state.context().counter(actor));
         (*actor, current.map(|(dot, _)| dot.counter - 1).fold(known, u64::min))
     });
-    let is_replaced = |dot: &Dot<Actor>| {
-        is_safe(&dot.actor) && state.context().contains(dot) && state.siblings().get(dot).is_none()
-    };
+    let is_replaced =
+        |dot: &Dot<Actor>| state.context().contains(dot) && state.siblings().get(dot).is_none();
     CausalContext::from_parts(vector, isolated(context).filter(is_replaced))
 }
 
@@ -56,7 +46,7 @@ pub(super) fn isolated(context: &CausalContext<Actor>) -> impl Iterator<Item = D
 
 #[cfg(test)]
 mod tests {
-    use crate::{Conflict, Version};
+    use crate::{Conflict, PutId, Version};
     use proptest::prelude::*;
 
     use super::*;
@@ -105,13 +95,13 @@ mod tests {
             prop_assert!(writers.iter().all(|context| context.len() <= 3 * (ISOLATED_MAX + 1)));
             for (replica, context) in replicas.iter().zip(writers) {
                 for given in [&context, all.context()] {
-                    let returned = replaced_in(replica, given, PutId(0));
+                    let returned = replaced_in(replica, given);
                     prop_assert!(all.siblings().iter().all(|(dot, _)| !returned.contains(dot)));
                 }
                 // A retry with the context of its first attempt keeps all of it.
                 let mut replica = replica.clone();
                 put(&mut replica, 3, &context);
-                prop_assert_eq!(replaced_in(&replica, &context, PutId(0)), context);
+                prop_assert_eq!(replaced_in(&replica, &context), context);
             }
         }
     }

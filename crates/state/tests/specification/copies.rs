@@ -67,7 +67,8 @@ fn repetition_that_has_read_itself_removes_nothing() {
     assert_eq!(refusal, Err(Refusal::MissingAttempt), "a put is stored after its own repetition");
     write(&mut first, 1, repetition(1, read.clone())).unwrap();
     let mut renewing = Facts::at(NOW_MS);
-    renewing.renews = true;
+    // The bucket has become one with `lww` since.
+    (renewing.conflict, renewing.renews) = (Conflict::Lww, true);
     second.write(&Operation::Put(repetition(1, read)), &renewing, Actor(2, 0)).unwrap();
     assert_eq!((ids(&first), ids(&second)), (vec![1], vec![1]), "a put removes itself");
 }
@@ -83,7 +84,7 @@ fn late_attempt_finds_the_mark_of_a_replaced_put() {
 
 /// The gateways of two puts read again for their repetitions. One put replaces its own first copy.
 #[test]
-fn answer_covers_no_copy_of_a_current_put() {
+fn answer_that_covers_a_replaced_copy_leaves_its_put() {
     let (mut state, mut behind) = <(State, State)>::default();
     write(&mut behind, 1, put(1, CausalContext::new())).unwrap();
     write(&mut state, 2, put(2, CausalContext::new())).unwrap();

@@ -201,7 +201,7 @@ fn marks_of_a_busy_key_are_collected() {
         let node = world.running().next().unwrap().0;
         // Many marks get a round of their own. The last ones wait for the next pass.
         for (writes, pause, entries_max) in
-            [(0, SECOND, 43), (1_600, SECOND / 20, 12), (700, SECOND, 3)]
+            [(0, SECOND, 83), (1_600, SECOND / 20, 12), (700, SECOND, 3)]
         {
             for _ in 0..writes {
                 context = client.put("plain", "key", "v").context(&context).await.unwrap().context;
@@ -209,7 +209,7 @@ fn marks_of_a_busy_key_are_collected() {
             }
             let stored = client.inspect_key(node, "plain", "key").await.unwrap().states.remove(0);
             assert!(stored.context.len() <= entries_max, "{}", stored.context);
-            assert!(stored.context.len() > 40 || writes > 0, "the repetitions have left no marks");
+            assert!(stored.context.len() > 80 || writes > 0, "the repetitions have left no marks");
         }
         assert!(entries(&context) <= 3);
     });
