@@ -39,6 +39,7 @@ fn two_copies() -> (State, State) {
 fn removed_put_stays_removed() {
     for &bucket in BUCKETS {
         for removal in [LOGIN, LOGOUT] {
+            run(bucket, 3, &[(0, LOGIN), (1, Repeat(0)), (1, ReadEarly), (2, removal)]);
             // The last repetition is the latest write.
             run(bucket, 3, &[(0, LOGIN), (1, Repeat(0)), (1, removal), (2, Repeat(1))]);
         }

@@ -115,7 +115,6 @@ fn random_histories(cases: u32) {
     let history = prop_oneof![
         history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Pull(1), Repeat(2), Repeat(3)]]),
         history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Wait, SwitchNetwork, CLEAR], OF_VALUES]),
-        history(&[&[LOGIN, LOGOUT, Repeat(0), Repeat(1), Repeat(2), ReadEarly, Pull(1)]]),
         history(&[OF_BOTH, OF_VALUES]),
         history(&[OF_BOTH, OF_MAPS]),
         history(&[OF_JOINS, &[RESET, Send(Add("y", 1), Unset, WithoutId)]]),
@@ -253,6 +252,12 @@ fn login_survives_a_collected_logout() {
     ] {
         run_at_one(Bucket::DeleteWins, history);
     }
+}
+
+#[test]
+fn emptied_tally_of_a_living_writer_outlasts_a_collection() {
+    let assign = Send(Assign("y"), Unset, WithoutId);
+    run(Bucket::Siblings, 3, &[UP, RESET, assign, Collect, UP].map(|step| (0, step)));
 }
 
 #[test]
