@@ -275,6 +275,7 @@ fn scenario(bug: Bug) -> Option<founding::Scenario> {
         Bug::StrandedDiskRemovable => Some(verdicts::removed_nodes_return),
         Bug::FoundingsMixed => Some(founding::two_foundings_meet),
         Bug::ConcurrentDeleteForgotten => Some(crate::data::logout_outlasts_its_edits),
+        Bug::FirstAnswerAccepted => Some(crate::data::first_attempt_is_answered_late),
         Bug::DeadlineIgnored => Some(crate::data::attempts_arrive_after_their_deadline),
         Bug::StoppedClockTrusted => Some(crate::data::attempts_arrive_after_a_pause),
         Bug::RepetitionNotSought => Some(crate::data::attempts_arrive_after_an_early_repetition),

@@ -49,6 +49,16 @@ bugs! {
         "node/coordinator/write/mod.rs": "write.new.attempt.is_first" => "($old || $on)",
     }
 
+    /// A retry stores no mark.
+    RetryUnmarked {
+        "node/coordinator/write/put.rs": ">= Level::SAFETY" => "$old && !$on",
+    }
+
+    /// A client accepts the answer to a first attempt, although it has sent a retry.
+    FirstAnswerAccepted {
+        "client/data/put.rs": "needs_mark: !self.retry" => "$old && !$on",
+    }
+
     /// No answer warns of a possible duplicate.
     DuplicatesUnreported {
         "node/coordinator/write/mod.rs":

@@ -6,6 +6,7 @@
 
 pub mod aging;
 mod check;
+mod copies;
 mod draw;
 mod fields;
 mod hollow;
@@ -32,6 +33,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{check::check, sizes::match_disks};
 pub use self::{
+    copies::first_attempt_is_answered_late,
     draw::{draw, draw_regional, random_steps},
     fields::{
         change_keeps_a_lifetime_that_its_node_has_missed, change_touches_only_its_fields,

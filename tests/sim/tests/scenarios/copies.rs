@@ -215,30 +215,7 @@ fn marks_of_a_busy_key_are_collected() {
     });
 }
 
-/// The first node answers late, after a node that is cut off has stored the repetition.
 #[test]
 fn first_answer_does_not_end_a_repeated_put() {
-    for pause_ms in [60, 100, 140, 180] {
-        simulate(async {
-            let (world, client) = start(1, 3, Level::LATEST).await;
-            set_fault(&world, 0, Fault::Cut, true);
-            set_fault(&world, 1, Fault::Pause, true);
-            let write = async |key: String| {
-                let stored = client.put("plain", key.clone(), "first").await.unwrap();
-                remove(&client, "plain", &key, &stored, 0).await;
-                key
-            };
-            let wake = async {
-                sleep(Duration::from_millis(pause_ms)).await;
-                set_fault(&world, 1, Fault::Pause, false);
-            };
-            let writes = join_all((0..48).map(|number| write(number.to_string())));
-            let (keys, ()) = tokio::join!(writes, wake);
-            set_fault(&world, 0, Fault::Cut, false);
-            sleep(20 * SECOND).await;
-            for key in keys {
-                assert_eq!(values(&client, "plain", &key).await, [""; 0], "{pause_ms} ms, {key}");
-            }
-        });
-    }
+    first_seeds(4).try_for_each(dynkv_sim::data::first_attempt_is_answered_late).unwrap();
 }
