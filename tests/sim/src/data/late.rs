@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynkv_client::{Client, Put};
-use dynkv_proto::{AttemptTimes, BucketDeleteWins, PutId};
+use dynkv_proto::{AttemptTimes, BucketDeleteWins, Level, PutId};
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
@@ -33,9 +33,13 @@ const KEYS: [(&str, &str, bool); 4] = [
 ];
 
 async fn stage(seed: u64) -> Stage {
+    stage_at(seed, Level::LATEST).await
+}
+
+async fn stage_at(seed: u64, level: Level) -> Stage {
     assert_eq!(Bucket::Lww.name(), "lww");
     let lww = Bucket::Lww.change(false, None).to_change();
-    Stage::new(seed, [lww, BucketDeleteWins::new(SESSIONS, true).to_change()]).await
+    Stage::at_level(seed, level, [lww, BucketDeleteWins::new(SESSIONS, true).to_change()]).await
 }
 
 /// The write of a gateway that takes up its caller's request now.
@@ -69,7 +73,9 @@ async fn deliver_late(
     deadline: Duration,
     meanwhile: Meanwhile,
 ) -> Result<(), Violation> {
-    let mut stage = stage(seed).await;
+    // The marks of the repetitions would also stop the first attempts, but only for a minute.
+    let level = if seed.is_multiple_of(2) { Level::LATEST } else { Level::FLOOR };
+    let mut stage = stage_at(seed, level).await;
     let [late, well] = [0, 1].map(|offset| (seed as usize + offset) % 3);
     let [gateway, other] = [late, well].map(|at| stage.clients[at].clone());
     other.learn_time().await;

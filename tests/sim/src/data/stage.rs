@@ -3,6 +3,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use dynkv_client::Client;
+use dynkv_proto::Level;
 use dynkv_ring::Change;
 use tokio::time::sleep;
 
@@ -22,7 +23,17 @@ pub(super) struct Stage {
 impl Stage {
     /// Founds the cluster, and makes these changes of buckets.
     pub(super) async fn new(seed: u64, changes: impl IntoIterator<Item = Change>) -> Stage {
+        Stage::at_level(seed, Level::LATEST, changes).await
+    }
+
+    /// Like `new`, with nodes that know no higher level.
+    pub(super) async fn at_level(
+        seed: u64,
+        level: Level,
+        changes: impl IntoIterator<Item = Change>,
+    ) -> Stage {
         let mut world = World::new(seed, 3);
+        world.hosts.iter_mut().for_each(|host| host.level = level);
         world.create_cluster(8, 3, 0).await;
         let (mut clients, mut sides) = (Vec::new(), Vec::new());
         for node in 0..3 {

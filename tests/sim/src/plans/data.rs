@@ -120,6 +120,8 @@ pub fn winner_is_forgotten_before_its_retry(seed: u64) -> Plan {
         .fault(2_500, 100, Fault::Blackout);
     (0..3).fold(plan, |plan, node| {
         plan.fault(1_000, 1_550, Fault::Cut(Place::Node(node), Place::Session(0)))
+            // An earlier retry would leave its mark.
+            .fault(2_250, 300, Fault::Cut(Place::Session(0), Place::Node(node)))
     })
 }
 
