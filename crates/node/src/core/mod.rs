@@ -140,8 +140,8 @@ impl Core {
     }
 
     /// The time that dates a write: this node's clock, kept within the time of the cluster. A clock
-    /// that is ahead must not let the write beat later ones. One that is behind must not shorten the
-    /// grace period of a tombstone.
+    /// that is ahead must not let the write beat later ones. One that is behind must not shorten
+    /// the grace period of a tombstone.
     pub(crate) fn dating_ms(&self, now: Option<ClusterTime>) -> u64 {
         let own_ms = self.env.wall_ms();
         now.map_or(own_ms, |now| own_ms.min(now.latest_ms).max(now.earliest_ms))

@@ -106,7 +106,7 @@ fn each_proposed_command_parses() {
 }
 
 /// The tests that cause problems of `dyn diag`, follow its advice, and see these problems go.
-const FOLLOWED: [(&str, &str); 32] = [
+const FOLLOWED: [(&str, &str); 33] = [
     ("dead_nodes_are_started_or_replaced", "node_down partitions writes"),
     ("network_is_repaired", "no_connection view node_slow"),
     ("regions_get_their_nodes_and_their_link_back", "quorums regions"),
@@ -120,6 +120,7 @@ const FOLLOWED: [(&str, &str); 32] = [
     ("refill_gets_its_member_back", "refill"),
     ("stalled_transfer_gets_its_link_back", "transfer_stalled"),
     ("old_node_is_upgraded", "feature versions"),
+    ("feature_is_enabled_after_the_upgrade", "feature_off"),
     ("damaged_records_are_verified", "damaged"),
     ("tombstones_get_a_short_grace_period", "tombstones"),
     ("fields_with_many_tallies_are_removed", "tallies"),
