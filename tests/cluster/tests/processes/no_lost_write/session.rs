@@ -10,12 +10,13 @@ use std::{
 };
 
 use dynkv_client::Context;
-use dynkv_proto::{ContextToken, PutId, parse_dot};
+use dynkv_proto::{Actor, ContextToken, PutId, PutMark, parse_dot};
 use dynkv_sim::{
     buckets::Bucket,
     history::{GetRecord, History, Key, PutOutcome, PutRecord, SeenVersion},
 };
 use dynkv_tests::wait::eventually;
+use dynkv_vclock::CausalContext;
 use rand::{prelude::*, rngs::StdRng};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -142,11 +143,12 @@ impl Session<'_> {
             if self.random.random() {
                 (other.context, replaces) = (next.context.clone(), Replaces::Context(&context));
             }
-            let other_id = other.put_id.to_string();
+            let other_id = other.put_id;
             let others = self.write(other, replaces).await?;
             let context = self.attempt(&mut first, Replaces::All).await;
             let read = self.round.gateways.get_with(&key, 0, json!({"r": 3, "pr": 3})).await;
-            let is_kept = read.is_some_and(|read| read["siblings"].to_string().contains(&other_id));
+            let is_kept = read
+                .is_some_and(|read| read["siblings"].to_string().contains(&other_id.to_string()));
             let is_repetition = matches!(&first.outcome, PutOutcome::Done { dot, possible_duplicate, .. }
                 if next.context.contains(dot) && (is_kept || !possible_duplicate));
             if !is_repetition {
@@ -154,6 +156,11 @@ impl Session<'_> {
                 (first.outcome, first.context) = (PutOutcome::Unknown, token(&others).context);
                 return None;
             }
+            // The client also knows the marks of its own repetition.
+            let answered = token(context.as_ref()?).context;
+            let is_own = |actor: &Actor| PutMark::of(actor).is_some_and(|it| !it.is_for(other_id));
+            let marks = answered.vector().filter(|(actor, _)| is_own(actor));
+            next.context.merge(&CausalContext::from_parts(marks.map(|(it, n)| (*it, n)), []));
             context
         };
         let context = repeated.await;
