@@ -16,6 +16,8 @@ message! {
         if_tag: Option<Digest>,
         /// `None` if the write means the same whenever it arrives.
         times: Option<AttemptTimes> = None,
+        /// Whether a conditional delete of a map with one life leaves that life open.
+        is_take: bool = false,
     }
 }
 

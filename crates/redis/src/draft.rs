@@ -79,7 +79,7 @@ pub(crate) struct Draft<'a> {
     /// Whether a reply depends on the life that was read, so that no increment may begin another.
     pub(crate) needs_same_life: bool,
     /// Whether a reply tells the data that was read.
-    has_shown_found: bool,
+    pub(crate) has_shown_found: bool,
     /// Whether the reply of a `SET` with `NX` or `XX` tells if that data exists.
     has_shown_existence: bool,
     /// The fields of that data that replies show; `None` for all.
@@ -352,6 +352,7 @@ impl<'a> Draft<'a> {
 
     fn take(&mut self) {
         self.is_taken = true;
+        self.has_shown_found |= !self.is_replaced;
         self.delete();
     }
 

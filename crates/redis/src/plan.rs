@@ -11,8 +11,16 @@ use crate::operation::{Data, NEVER, Value};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Write {
-    Delete { is_conditional: bool },
-    Put { value: Value, lifetime: Lifetime, is_conditional: bool },
+    Delete {
+        is_conditional: bool,
+    },
+    /// Empties a map with one life if it is unchanged. Unlike a delete, it ends no life.
+    Take,
+    Put {
+        value: Value,
+        lifetime: Lifetime,
+        is_conditional: bool,
+    },
     Touch(Lifetime),
     Change(Change),
 }
@@ -56,6 +64,13 @@ impl Change {
         !self.clears && !self.edits.is_empty() && edits.all(|edit| matches!(edit, Edit::Add(_)))
     }
 
+    /// The change that follows a take. It replaces nothing, because no reply has shown what others
+    /// have added since.
+    fn after_take(mut self) -> Change {
+        self.edits.retain(|_, edit| *edit != Edit::Remove);
+        Change { clears: false, has_context: false, ..self }
+    }
+
     /// Adds the checks of a change that is the only write of its plan.
     fn checked(self, draft: &Draft<'_>) -> Change {
         let one_life = draft.rules.one_life;
@@ -88,7 +103,7 @@ pub(crate) enum Rank {
 
 /// At most one write. But a delete must come first if a value replaces a map, or a map a value. So
 /// it must if a map is taken and written again, unless its changes have one order: only a delete
-/// has a condition that is exact across regions.
+/// and a take have a condition that is exact across regions.
 pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
     let Draft { found, is_replaced, expires_ms, .. } = *draft;
     let was_map = matches!(found.data, Data::Map(_));
@@ -102,13 +117,18 @@ pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
             _ => {}
         }
     }
+    // An absent key may be a map whose elements have not arrived yet.
+    let may_be_map = !matches!(found.data, Data::Value(_));
+    let takes = may_be_map && draft.rules.one_life && draft.has_shown_found;
     let delete = |is_conditional| Write::Delete { is_conditional };
     let edited = || with_default(draft, draft.edits.clone());
     let changed = |edits| {
         let takes_first = draft.is_taken && !draft.rules.is_ordered();
         let deletes = if was_map { takes_first } else { found.data.exists() };
         let change = change(draft, edits);
-        if deletes {
+        if deletes && takes {
+            vec![Write::Take, Write::Change(change.after_take())]
+        } else if deletes {
             vec![delete(true), Write::Change(change)]
         } else {
             vec![Write::Change(change.checked(draft))]
@@ -120,6 +140,7 @@ pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
         Data::Map(_) if was_map && counts_anew(draft) => {
             vec![delete(draft.is_taken), Write::Change(edited())]
         }
+        Data::Absent if takes => vec![Write::Take],
         Data::Absent if was_map => vec![delete(draft.is_taken || draft.is_guarded)],
         Data::Absent => vec![delete(draft.is_conditional)],
         Data::Value(value) if was_map && found.data.string().is_some() && is_plain(value) => {
@@ -271,6 +292,7 @@ pub(crate) mod tests {
         let names = planned(before, commands, rules).into_iter().map(|write| match write {
             Write::Delete { is_conditional: true } => "delete if",
             Write::Delete { .. } => "delete",
+            Write::Take => "take",
             Write::Put { is_conditional: false, .. } => "put",
             Write::Put { value, .. } if value.meta.contains_key(RANK) => "put if ranked",
             Write::Put { .. } => "put if",
@@ -312,16 +334,18 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn map_with_one_life_ends_unchanged_if_a_reply_shows_it() {
+    fn map_with_one_life_loses_only_what_a_reply_shows() {
         let counter = "incr k";
         for (commands, expected) in [
-            ("get k, del k", "delete if"),
-            ("incr k, expire k 0", "delete if"),
+            ("getdel k", "take"),
+            ("get k, del k", "take"),
+            ("incr k, expire k 0", "take"),
             ("set k 0 get", "clear if"),
             ("set k 0 keepttl", "change if"),
             ("hgetall k, del k, hset k a 1", "clear if"),
-            ("getdel k, incr k", "delete if, clear"),
+            ("getdel k, incr k", "take, change"),
             ("del k, get k", "delete"),
+            ("del k; getdel k", "delete if"),
             ("incr k; set k 0", "clear if"),
             ("set k 0; get k, set k 1", "clear"),
         ] {
@@ -334,13 +358,15 @@ pub(crate) mod tests {
         let counter = "incr k";
         let hash = "hset k a 1; expire k 100";
         for (before, commands, ordered, with_regions) in [
-            (counter, "getdel k, incr k", "clear if", "delete if, clear"),
+            (counter, "getdel k, incr k", "clear if", "take, change"),
             (counter, "set k 0 xx, del k", "delete if", "delete"),
             (counter, "setnx k 0, del k", "delete if", "delete"),
             (counter, "setnx k 0, incr k", "change", "change"),
             ("", "set k 0 xx, incr k", "change if", "change"),
             ("", "expire k 5, incr k", "change if", "change"),
             ("", "incr k, expire k 5", "change", "change"),
+            ("", "getdel k", "take", "take"),
+            ("set k 1", "getdel k", "delete if", "delete if"),
             (hash, "expire k 5, hdel k a", "change if", "change"),
             (hash, "hdel k a, expire k 5", "change if", "change"),
             (hash, "hincrby k a 1; hset k a 5", "change if", "change"),

@@ -37,7 +37,10 @@ pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Opera
         // The increments of other gateways can starve a guarded write, so no job gets a guard that
         // it would not need by itself.
         let has_new_guard = (draft.is_guarded, draft.takes_fields) != guards;
-        if has_new_guard && at > first {
+        let has_deleted = draft.is_replaced && !draft.data.exists();
+        // After a job that has shown the key, a logout would become a take, which ends no life.
+        let is_logout = has_deleted && Operation::are_blind(job);
+        if (has_new_guard || is_logout && draft.has_shown_found) && at > first {
             replies.pop();
             return (run_jobs(found, rules, &jobs[first..at]).0, replies);
         }
@@ -48,8 +51,7 @@ pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Opera
             continue;
         }
         // Together with later jobs, a delete would become a rewrite, which ends no life.
-        let has_deleted = found.has_elements && draft.is_replaced && !draft.data.exists();
-        if is_alone || needs_no_write || has_deleted {
+        if is_alone || needs_no_write || has_deleted && found.has_elements {
             break;
         }
     }
@@ -83,6 +85,8 @@ mod tests {
             (counter, "getdel k; incr k", ORDERED, 1),
             (counter, "incr k; del k", ORDERED, 1),
             (counter, "incr k; expire k 0", REGIONS, 1),
+            (counter, "set k 0 get; expire k 0", ORDERED, 1),
+            ("", "getdel k; getdel k; del k", ORDERED, 2),
             (hash, "hincrby k a 1; hset k b 1", ORDERED, 2),
             ("", "expire k 5; getex k ex 5; incr k; set k 0", ORDERED, 3),
             ("", "incr k, hdel k value; incr k", ORDERED, 1),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use dynkv_client::proto::{FailureCode, Lifetime, Outcome, PutId, Unread};
+use dynkv_client::proto::{Element, FailureCode, Lifetime, Outcome, PutId, Unread};
 use dynkv_client::{Client, Context, Error, Fetched, Get, Stored};
 use tokio::time::Instant;
 
@@ -198,8 +198,9 @@ impl Key<'_> {
 
     /// The logout of an expired session is stored, or a slow request would bring it back. With
     /// regions, the condition of the delete finds a login that has not arrived here yet.
-    fn has_nothing_to_delete(&self, read: &Fetched) -> bool {
-        read.is_absent() && !read.has_open_life() && !self.has_regions()
+    fn has_nothing_to_delete(&self, read: &Fetched, write: &Write) -> bool {
+        let ends_life = read.has_open_life() && !(*write == Write::Take && read.has_open_map());
+        read.is_absent() && !ends_life && !self.has_regions()
     }
 
     async fn send(&self, basis: &Basis, context: &Context, write: Write) -> Result<Written, Error> {
@@ -207,7 +208,7 @@ impl Key<'_> {
         let (Key { client, bucket, .. }, name, left) = (self, self.name.clone(), self.left());
         let stored = match write {
             Write::Touch(lifetime) => return self.touch(read, lifetime).await,
-            Write::Delete { .. } if self.has_nothing_to_delete(read) => {
+            Write::Delete { .. } | Write::Take if self.has_nothing_to_delete(read, &write) => {
                 return Ok(Written::default());
             }
             Write::Delete { is_conditional } => {
@@ -215,6 +216,9 @@ impl Key<'_> {
                 let delete = delete.may_drop_tag(basis.is_blind);
                 // At another replica, an increment could outlive the delete without the reply 1.
                 if is_conditional { delete.if_tag(read.tag()) } else { delete.at_leader() }.await
+            }
+            Write::Take => {
+                client.delete(*bucket, name).context(context).taking(read.tag()).timeout(left).await
             }
             Write::Put { value, lifetime, is_conditional } => {
                 let put = client.put(*bucket, name, value.bytes).content_type(value.content_type);
@@ -282,7 +286,11 @@ impl Key<'_> {
         for (field, edit) in plan.edits {
             let field = String::from_utf8_lossy(&field);
             change = match edit {
-                Edit::Assign(value) => change.assign(field, value),
+                Edit::Assign(value) if plan.has_context => change.assign(field, value),
+                Edit::Assign(value) => {
+                    let value = Some(value.into());
+                    change.element(Element { field: field.into(), value, amount: 0 })
+                }
                 Edit::Add(amount) => change.increment(field, amount).without_id(),
                 Edit::Remove => change.remove(field),
             };

@@ -461,7 +461,9 @@ impl Fetched {
         self.siblings.iter().any(|sibling| sibling.element.is_some()) && self.has_open_map()
     }
 
-    fn has_open_map(&self) -> bool {
+    /// For the Redis port: whether a map has a life that has not ended, even without an element.
+    #[doc(hidden)]
+    pub fn has_open_map(&self) -> bool {
         let token = ContextToken::decode(self.context.as_bytes());
         token.is_ok_and(|token| MapLife::of(&token.context).is_open())
     }

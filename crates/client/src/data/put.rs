@@ -42,6 +42,7 @@ pub(crate) struct Write {
     pub(crate) retry: bool,
     is_at_leader: bool,
     may_drop_tag: bool,
+    is_take: bool,
     lifetime: Lifetime,
     pub(crate) if_tag: Option<Digest>,
     pub(crate) times: Option<AttemptTimes>,
@@ -67,6 +68,7 @@ impl Write {
             retry: false,
             is_at_leader: false,
             may_drop_tag: false,
+            is_take: false,
             lifetime: Lifetime::OfBucket,
             if_tag: None,
             times: None,
@@ -173,7 +175,8 @@ impl Write {
                 return Attempt { frame: Frame::new(&message, value.clone()), early_until };
             }
             let if_tag = if_tag.filter(|_| !(self.may_drop_tag && attempts.has_missed_quorum()));
-            let request = PutWith { put: message.clone(), lifetime, if_tag, times };
+            let is_take = self.is_take;
+            let request = PutWith { put: message.clone(), lifetime, if_tag, times, is_take };
             Attempt { frame: Frame::new(&request, value.clone()), early_until }
         };
         // The nodes name the put id in their logs, too.
@@ -434,6 +437,13 @@ impl Delete {
     pub fn at_leader(mut self) -> Delete {
         self.0.is_at_leader = true;
         self
+    }
+
+    /// For the Redis port: removes only the elements of a map that has this tag, and ends no life.
+    #[doc(hidden)]
+    pub fn taking(mut self, tag: Digest) -> Delete {
+        self.0.is_take = true;
+        self.if_tag(tag)
     }
 }
 

@@ -58,8 +58,8 @@ impl Writes for Put {
         debug_span!("put", put_id = %self.put_id)
     }
     fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
-        let request =
-            PutWith { put: self, lifetime: Lifetime::OfBucket, if_tag: None, times: None };
+        let lifetime = Lifetime::OfBucket;
+        let request = PutWith { put: self, lifetime, if_tag: None, times: None, is_take: false };
         put::put(core, context, request, body)
     }
 }

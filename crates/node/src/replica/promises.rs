@@ -155,7 +155,9 @@ impl Promises {
         discards: bool,
     ) -> Option<PutId> {
         let state = State::decode(encoded.clone()).ok()?;
-        let mut ids = state.siblings().values().map(|version| version.put_id);
+        // A take leaves the setting of its map.
+        let versions = state.siblings().values().filter(|version| !version.is_setting());
+        let mut ids = versions.map(|version| version.put_id);
         let first = ids.next()?;
         let is_as_written =
             || self.with(position, |key| key.written) == State::digest(encoded).ok();

@@ -64,6 +64,9 @@ pub struct Put {
     pub is_blind: bool,
     /// Whether the value lives at least as long as the expiring versions that it replaces.
     pub keeps_touches: bool,
+    /// Whether a conditional delete of a map with [one life](crate::MapLife) only empties the map.
+    /// Concurrent changes then stay, because the life goes on.
+    pub is_take: bool,
     /// Set if another attempt may have stored a copy. The put then stores a
     /// [`PutMark`](crate::PutMark), which all replicas must understand.
     pub repetition: Option<Repetition>,
@@ -82,7 +85,15 @@ pub enum Repetition {
 impl Put {
     /// A put without a condition.
     pub fn new(version: Version, seen: CausalContext<Actor>) -> Put {
-        Put { version, seen, if_tag: None, is_blind: false, keeps_touches: false, repetition: None }
+        Put {
+            version,
+            seen,
+            if_tag: None,
+            is_blind: false,
+            keeps_touches: false,
+            is_take: false,
+            repetition: None,
+        }
     }
 
     /// Deletes what the writer has seen.

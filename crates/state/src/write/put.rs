@@ -108,7 +108,7 @@ pub(super) fn apply(
         version.set_expires_ms(expiries.fold(version.expires_ms(), Option::max));
     }
     let lives = lives::after_write(&state, &covered, put, facts);
-    if lives != Lives::default() {
+    if lives != Lives::default() && !takes_map(&state, put) {
         lives.add_to(covered.to_mut());
         version.set_life(if version.tombstone { 0 } else { lives.begun });
     }
@@ -151,6 +151,12 @@ fn covered<'a>(state: &State, put: &'a Put, facts: &Facts) -> Cow<'a, CausalCont
     if put.if_tag.is_none() {
         return Cow::Borrowed(&put.seen);
     }
+    if takes_map(state, put) {
+        // The setting stays, because concurrent elements need it.
+        let is_taken = |it: &Version| it.tombstone || it.is_element() && !it.is_setting();
+        let taken = state.siblings().iter().filter(|(_, version)| is_taken(version));
+        return Cow::Owned(taken.map(|(dot, _)| *dot).collect());
+    }
     let (mut covered, now_ms) = (put.seen.clone(), facts.now_ms());
     if facts.may_be_touched() && state.siblings().values().any(|it| it.expires_by(now_ms)) {
         let live = state.siblings().iter().filter(|(_, it)| !it.expires_by(now_ms));
@@ -161,6 +167,12 @@ fn covered<'a>(state: &State, put: &'a Put, facts: &Facts) -> Cow<'a, CausalCont
         covered.merge(&state.context_with_handed_marks());
     }
     Cow::Owned(covered)
+}
+
+/// Whether the put empties a map, and ends no life. Only its tag proves that the writer has read
+/// all elements.
+fn takes_map(state: &State, put: &Put) -> bool {
+    put.is_take && put.version.tombstone && put.if_tag.is_some() && state.map_life().is_open()
 }
 
 /// Checks the numbers of siblings and of context entries before a put.

@@ -118,8 +118,9 @@ async fn one_of_racing_writers_wins() {
             let id = 100 * key + number + if bucket == "b" { 0 } else { 50 };
             let put = peer::put(bucket, key.to_string(), id, b"v");
             let if_tag = Some(Default::default());
+            let lifetime = Lifetime::OfBucket;
             let request =
-                dynkv_proto::PutWith { put, lifetime: Lifetime::OfBucket, if_tag, times: None };
+                dynkv_proto::PutWith { put, lifetime, if_tag, times: None, is_take: false };
             peer.ask(&request, Bytes::from_static(b"v")).await
         });
         let refusals: Vec<_> = join_all(writes).await.into_iter().filter_map(Result::err).collect();

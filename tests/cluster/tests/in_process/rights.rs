@@ -111,6 +111,7 @@ fn request(kind: u16) -> Frame {
             lifetime: Lifetime::OfBucket,
             if_tag: None,
             times: None,
+            is_take: false,
         }),
         kinds::EDIT_MAP => frame(EditMap::new(change)),
         kinds::TOUCH => frame(Touch {

@@ -523,8 +523,10 @@ fn messages_keep_their_numbers_and_bytes() {
         lifetime: Sample::sample(full),
         if_tag: Sample::sample(full),
         times: Some(times),
+        is_take: false,
     };
-    message(&mut pins, "PutWith", put);
+    without_flag(&mut pins, "PutWith", &put);
+    message(&mut pins, "PutWith that takes", PutWith { is_take: true, ..put });
     let unpromised = ReplicaPut { is_unpromised: true, ..replica_put(full) };
     without(&mut pins, "ReplicaPut without promises", &unpromised, &[NULL]);
     let put = replica_put(&mut Source::default());

@@ -259,7 +259,8 @@ impl Wire {
             trace: false,
         };
         let if_tag = Some(Digest::default());
-        self.is_done(&PutWith { put, lifetime: Lifetime::OfBucket, if_tag, times: None }).await
+        let lifetime = Lifetime::OfBucket;
+        self.is_done(&PutWith { put, lifetime, if_tag, times: None, is_take: false }).await
     }
 }
 

@@ -31,6 +31,7 @@ pub(crate) fn put(
     version.set_expires_ms(expiry(core, context, &key.bucket, lifetime)?);
     let mut put = dynkv_state::Put::new(version, token.context);
     put.if_tag = request.if_tag;
+    put.is_take = request.is_take;
     put.is_blind = request.put.context.is_empty() && put.if_tag.is_none();
     put.keeps_touches = matches!(lifetime, Lifetime::KeptMs(_));
     if !attempt.is_first && context.view.features.level() >= Level::SAFETY {

@@ -26,6 +26,7 @@ use crate::savings::Past;
 
 const INCR: Step = Send(Add, Unset);
 const DELETE: Step = Send(Delete, Unset);
+const TAKE: Step = Send(Take, Unset);
 const LOGIN: Step = Send(Assign("y"), Own(1));
 
 const STEPS: &[Step] = &[
@@ -46,6 +47,7 @@ const STEPS: &[Step] = &[
     Send(Touch, Own(2)),
     Send(Touch, Bucket(3)),
     DELETE,
+    TAKE,
     Repeat,
     Retry,
     ReadEarly,
@@ -156,6 +158,20 @@ fn delete_ends_the_changes_beyond_a_cut() {
 }
 
 #[test]
+fn take_leaves_the_changes_beyond_a_cut_with_their_lifetime() {
+    let cut = [(0, LOGIN), (0, INCR), (1, Pull(2)), (0, TAKE), (1, INCR)];
+    assert_eq!(run(&cut).result(), [(3, Some(1))]);
+    assert_eq!(run(&[&cut[..], &[(0, INCR)]].concat()).result(), [(3, None), (4, None)]);
+    assert_eq!(run(&[&cut[..], &[(0, DELETE)]].concat()).result(), []);
+}
+
+#[test]
+fn take_leaves_the_later_units_of_a_tally() {
+    let history = [(1, INCR), (0, Pull(1)), (1, INCR), (0, TAKE)];
+    assert_eq!(run(&history).result(), [(1, None)]);
+}
+
+#[test]
 fn concurrent_beginnings_add_up_under_the_own_setting() {
     let history = [(0, INCR), (0, Send(Expire, Own(1))), (1, Send(Add, Bucket(3))), (2, INCR)];
     assert_eq!(run(&history).result(), [(0, Some(1)), (2, Some(1)), (3, Some(1))]);
@@ -243,7 +259,7 @@ fn longer_setting_revives_all_of_a_freed_map_or_nothing() {
 
 #[test]
 fn member_that_has_missed_a_round_ends_no_new_life() {
-    for end in [Wait, Send(Remove("y"), Unset), DELETE] {
+    for end in [Wait, Send(Remove("y"), Unset), DELETE, TAKE] {
         let mut world = run(&[(0, LOGIN), (0, end), (0, Collect), (0, INCR)]);
         assert!(matches!(world.result()[..], [(_, None)]), "{end:?}");
     }
@@ -281,7 +297,8 @@ fn removal_spares_an_increment_that_its_read_has_found_expired() {
 #[test]
 fn rounds_forget_a_map_however_it_has_ended() {
     let lasting = Send(Assign("y"), Never);
-    for [first, end] in [[LOGIN, Wait], [lasting, Send(Remove("y"), Unset)], [lasting, DELETE]] {
+    let removals = [Send(Remove("y"), Unset), DELETE, TAKE].map(|end| [lasting, end]);
+    for [first, end] in removals.into_iter().chain([[LOGIN, Wait]]) {
         let mut world = World::new(1);
         [first, end, Collect].into_iter().for_each(|step| world.take(0, step));
         assert!(world.is_forgotten(), "{end:?}");

@@ -24,6 +24,8 @@ pub(super) enum Edit {
     Expire,
     Touch,
     Delete,
+    /// Shows the map, and removes it under a condition.
+    Take,
 }
 
 /// The numbers count periods.
@@ -326,6 +328,10 @@ impl World {
                 };
                 return assert!(is_right, "a refusal");
             }
+            // Tallies that were joined have another tag, too.
+            Err(Refusal::Condition) => {
+                return assert!(found.state != read.state || !is_alive, "a refusal");
+            }
             Err(refusal) => panic!("{refusal}"),
         };
         let life = MapLife::of(self.replicas[at].state.context());
@@ -343,7 +349,8 @@ impl World {
             let is_joined = (oldest..=life.begun).contains(&life_read.begun);
             let is_foreign = !items_read.is_empty() && !is_joined;
             let is_alive = is_alive && life_found.begun >= ended;
-            if write.adds.is_some() || is_alive && !is_foreign && edit != Edit::Delete {
+            let is_put = matches!(edit, Edit::Delete | Edit::Take);
+            if write.adds.is_some() || is_alive && !is_foreign && !is_put {
                 self.add_setting(&mut write, edit, ttl, &found);
             }
             if edit == Edit::Rewrite {
@@ -366,7 +373,7 @@ impl World {
         if matches!(edit, Edit::Expire | Edit::Touch) {
             self.retriable = Some((edit, ttl, operation.clone()));
         }
-        if !matches!(edit, Edit::Add | Edit::Touch | Edit::Delete) {
+        if !matches!(edit, Edit::Add | Edit::Touch | Edit::Delete | Edit::Take) {
             self.repeatable = Some((number, operation));
         }
     }
@@ -395,6 +402,7 @@ impl World {
                 items.fold(0, |all, item| all | 1 << item)
             }
             Edit::Replace | Edit::Rewrite | Edit::Delete => read.heard,
+            Edit::Take => read.shown(read_ms).into_keys().fold(0, |all, item| all | 1 << item),
             _ => 0,
         };
     }
@@ -453,6 +461,11 @@ impl World {
             (Edit::Touch, MapExpiry::Sliding(until_ms)) => return Operation::Touch(until_ms),
             (Edit::Delete, _) => {
                 return Operation::Put(Put::delete(id.into(), read.context_at(read_ms)));
+            }
+            (Edit::Take, _) => {
+                let mut take = Put::delete(id.into(), read.context_at(read_ms));
+                (take.if_tag, take.is_take) = (Some(read.tag_at(read_ms)), true);
+                return Operation::Put(take);
             }
             (Edit::Add | Edit::AddWithId, _) => change.increment("x", amount),
             (Edit::Assign(it), _) => change.replacing(shown, &[it]).assign(it, amount.to_string()),

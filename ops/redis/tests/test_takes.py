@@ -1,0 +1,131 @@
+"""Collectors lose no increment while faults last. DYNKV_FULL=1 runs all faults, and more of each."""
+
+import itertools
+import os
+import random
+import time
+import unittest
+from collections import defaultdict
+
+from busy import Call, call, number
+from servers import Cluster, Dev, until
+from takes import INCREMENTS_MAX, faults
+from test_busy import insist, working
+
+IS_FULL = bool(os.environ.get("DYNKV_FULL"))
+ROUNDS = 10 if IS_FULL else 1
+STALL_S = 0.2
+
+# An increment by `n`, the read, and the takes.
+KINDS = [
+    ("INCRBY k n", "GET k", ["GETDEL k", "GET k, DEL k", "GETEX k EX 9000, UNLINK k"]),
+    ("HINCRBY k f n", "HGET k f", ["HGETALL k, DEL k", "HVALS k, EXPIRE k 0"]),
+]
+RUNS = itertools.count()
+
+
+class Run:
+    """Clients go on to the next key when one has got all its increments."""
+
+    def __init__(self, kinds=KINDS):
+        self.prefix = f"taken{next(RUNS)}"
+        self.kinds = kinds
+        self.numbers = itertools.count()
+        self.latest = 0
+        self.calls = defaultdict(list)
+        self.takes = 0
+
+    def send(self, wire, key, commands, **effects):
+        return call(wire, f"{self.prefix}:{key}", commands, number, **effects)
+
+    def kind(self, key):
+        return self.kinds[key % len(self.kinds)]
+
+    def add(self, wire):
+        key, bit = divmod(next(self.numbers), INCREMENTS_MAX)
+        self.latest = key
+        command = self.kind(key)[0].replace(" n", f" {1 << bit}")
+        self.calls[key] += filter(None, [self.send(wire, key, command, added=1 << bit)])
+        # A key that never rests would refuse each take.
+        time.sleep(random.random() * 0.1)
+
+    def take(self, wire):
+        key = self.latest
+        if done := self.send(wire, key, random.choice(self.kind(key)[2])):
+            self.calls[key].append(done)
+            self.takes += bool(done.shown)
+        time.sleep(random.random() * 0.05)
+
+    def wait_for_takes(self, count):
+        goal = self.takes + count
+        until(lambda: self.takes >= goal)
+
+    def faults(self, wire):
+        found = []
+        for key, calls in self.calls.items():
+            last = insist(lambda key=key: self.send(wire, key, self.kind(key)[1]))
+            found += [f"key {key}: {fault}" for fault in faults(calls, last.shown)]
+        return found
+
+    def working(self, adders, collectors):
+        return working(
+            *(lambda wire=wire: self.add(wire) for wire in adders),
+            *(lambda wire=wire: self.take(wire) for wire in collectors),
+        )
+
+
+class TheJudge(unittest.TestCase):
+    def test_each_increment_is_shown_once(self):
+        added = [Call(0, 1, added=1), Call(2, 3, added=2), Call(2, 3, False, added=4)]
+        take = Call(2, 3, shown=1)
+        for calls, last, expected in (
+            ([take], 2, []),
+            ([take], 6, []),
+            ([take], 0, ["2 is lost"]),
+            ([take], 3, ["1 was shown 2 times"]),
+            ([take], 10, ["8 was not added"]),
+            ([Call(0, 1.5, False)], 0, ["2 is lost"]),
+        ):
+            self.assertEqual(faults([*added, *calls], last), expected)
+
+
+class Regions(unittest.TestCase):
+    def test_take_leaves_the_increments_of_the_other_region(self):
+        dev = Dev(type(self), "--regions east,west", real_limits=True)
+        refilled = "INCRBY k n", "GET k", ["GETDEL k, INCRBY k 0", "GETDEL k, SET k 0"]
+        for kinds in [KINDS, [refilled]] if IS_FULL else [KINDS]:
+            run, east = Run(kinds), dev.connect("east")
+            with run.working([dev.connect("west")], [east]):
+                run.wait_for_takes(4 * ROUNDS)
+            until(lambda: "are up to date" in dev.run("dev heal --dir dev"))
+            self.assertEqual(run.faults(east), [])
+
+
+class Stalls(unittest.TestCase):
+    def test_takes_lose_nothing(self):
+        nodes, run = Cluster(type(self), real_limits=True), Run()
+        wires = [nodes.connect(node) for node in ("n1", "n2", "n3") * 3]
+        with run.working(wires[:6], wires[6:]):
+            for node in ("n1", "n2", "n3") * 2 * ROUNDS:
+                run.wait_for_takes(3)
+                nodes.pause(node)
+                time.sleep(STALL_S)
+                nodes.resume(node)
+        self.assertEqual(run.faults(wires[0]), [])
+
+
+if IS_FULL:
+
+    class OtherFaults(unittest.TestCase):
+        def test_takes_lose_nothing(self):
+            dev, run = Dev(type(self), real_limits=True), Run()
+            wires = [dev.connect() for _ in range(6)]
+            nodes = ["n1", "n2", "n3"]
+            steps = [f"{verb} {node}" for node in nodes for verb in ("stop", "start")]
+            for node in nodes:
+                steps += [f"cut {node} {other}" for other in nodes if other != node] + ["heal"]
+            with run.working(wires[:4], wires[4:]):
+                for step in [*steps, "add", "add", "heal"]:
+                    dev.run(f"dev {step} --dir dev")
+                    run.wait_for_takes(10)
+            self.assertEqual(run.faults(wires[0]), [])
