@@ -78,8 +78,10 @@ pub(crate) struct Draft<'a> {
     pub(crate) takes_fields: bool,
     /// Whether a reply depends on the life that was read, so that no increment may begin another.
     pub(crate) needs_same_life: bool,
-    /// Whether a reply tells the data that was read.
-    pub(crate) has_shown_found: bool,
+    /// Whether a reply or a copy has the value or the fields that were read.
+    pub(crate) has_shown_content: bool,
+    /// Whether a reply tells anything about the data that was read.
+    has_shown_found: bool,
     /// Whether the reply of a `SET` with `NX` or `XX` tells if that data exists.
     has_shown_existence: bool,
     /// The fields of that data that replies show; `None` for all.
@@ -113,6 +115,7 @@ impl<'a> Draft<'a> {
             is_guarded: false,
             takes_fields: false,
             needs_same_life: false,
+            has_shown_content: false,
             has_shown_found: false,
             has_shown_existence: false,
             shown_fields: Some(BTreeSet::new()),
@@ -137,6 +140,7 @@ impl<'a> Draft<'a> {
             self.has_expire |= is_expire;
             self.needs_same_life |= matches!(operation, Operation::Read(Read::Ttl { .. }));
             self.has_shown_found |= !self.is_replaced && operation.shows_data();
+            self.has_shown_content |= !self.is_replaced && operation.shows_content();
             self.note_shown(operation);
             let reply = self.apply(operation).unwrap_or_else(|error| error);
             // The write would also remove the changes that the reply has missed.
@@ -352,7 +356,7 @@ impl<'a> Draft<'a> {
 
     fn take(&mut self) {
         self.is_taken = true;
-        self.has_shown_found |= !self.is_replaced;
+        self.has_shown_content |= !self.is_replaced;
         self.delete();
     }
 

@@ -172,6 +172,13 @@ impl Operation {
             || matches!(self, Set { returns_old: true, .. })
     }
 
+    /// Whether its reply tells more of that data than its existence, type or lifetime.
+    pub(crate) fn shows_content(&self) -> bool {
+        let is_about_key =
+            matches!(self, Operation::Read(Read::Exists | Read::Type | Read::Ttl { .. }));
+        self.shows_data() && !is_about_key
+    }
+
     /// The fields that it reads; `None` for all.
     pub(crate) fn fields_read(&self) -> Option<&[Bytes]> {
         match self {

@@ -64,11 +64,10 @@ impl Change {
         !self.clears && !self.edits.is_empty() && edits.all(|edit| matches!(edit, Edit::Add(_)))
     }
 
-    /// The change that follows a take. It replaces nothing, because no reply has shown what others
-    /// have added since.
-    fn after_take(mut self) -> Change {
-        self.edits.retain(|_, edit| *edit != Edit::Remove);
-        Change { clears: false, has_context: false, ..self }
+    /// The change that follows a take. It begins the lifetime anew, but leaves what others have
+    /// added since, because no reply has shown that.
+    fn after_take(self) -> Change {
+        Change { is_rewrite: true, unread: Some(Unread::Keep), ..self }
     }
 
     /// Adds the checks of a change that is the only write of its plan.
@@ -119,7 +118,7 @@ pub(crate) fn plan(draft: &Draft<'_>) -> Vec<Write> {
     }
     // An absent key may be a map whose elements have not arrived yet.
     let may_be_map = !matches!(found.data, Data::Value(_));
-    let takes = may_be_map && draft.rules.one_life && draft.has_shown_found;
+    let takes = may_be_map && draft.rules.one_life && draft.has_shown_content;
     let delete = |is_conditional| Write::Delete { is_conditional };
     let edited = || with_default(draft, draft.edits.clone());
     let changed = |edits| {
@@ -339,11 +338,12 @@ pub(crate) mod tests {
         for (commands, expected) in [
             ("getdel k", "take"),
             ("get k, del k", "take"),
+            ("exists k, ttl k, del k", "delete if"),
             ("incr k, expire k 0", "take"),
             ("set k 0 get", "clear if"),
             ("set k 0 keepttl", "change if"),
             ("hgetall k, del k, hset k a 1", "clear if"),
-            ("getdel k, incr k", "take, change"),
+            ("getdel k, incr k", "take, clear"),
             ("del k, get k", "delete"),
             ("del k; getdel k", "delete if"),
             ("incr k; set k 0", "clear if"),
@@ -358,7 +358,7 @@ pub(crate) mod tests {
         let counter = "incr k";
         let hash = "hset k a 1; expire k 100";
         for (before, commands, ordered, with_regions) in [
-            (counter, "getdel k, incr k", "clear if", "take, change"),
+            (counter, "getdel k, incr k", "clear if", "take, clear"),
             (counter, "set k 0 xx, del k", "delete if", "delete"),
             (counter, "setnx k 0, del k", "delete if", "delete"),
             (counter, "setnx k 0, incr k", "change", "change"),

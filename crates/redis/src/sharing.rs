@@ -40,7 +40,7 @@ pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Opera
         let has_deleted = draft.is_replaced && !draft.data.exists();
         // After a job that has shown the key, a logout would become a take, which ends no life.
         let is_logout = has_deleted && Operation::are_blind(job);
-        if (has_new_guard || is_logout && draft.has_shown_found) && at > first {
+        if (has_new_guard || is_logout && draft.has_shown_content) && at > first {
             replies.pop();
             return (run_jobs(found, rules, &jobs[first..at]).0, replies);
         }

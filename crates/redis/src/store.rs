@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use dynkv_client::proto::{Element, FailureCode, Lifetime, Outcome, PutId, Unread};
+use dynkv_client::proto::{FailureCode, Lifetime, Outcome, PutId, Unread};
 use dynkv_client::{Client, Context, Error, Fetched, Get, Stored};
 use tokio::time::Instant;
 
@@ -105,6 +105,10 @@ impl Basis {
 
     /// From this moment on, the write replaces nothing that was not read.
     fn late_from(&self, unread: Unread) -> Instant {
+        if unread == Unread::Keep {
+            // Such a change follows a take, which may have waited for another region.
+            return Instant::now() + IN_TIME_MIN;
+        }
         let most = if unread == Unread::Refuse { IN_TIME_MAX_IF_REFUSED } else { IN_TIME_MAX };
         self.read_at + (IN_TIME_MIN + self.starved).min(most)
     }
@@ -286,11 +290,7 @@ impl Key<'_> {
         for (field, edit) in plan.edits {
             let field = String::from_utf8_lossy(&field);
             change = match edit {
-                Edit::Assign(value) if plan.has_context => change.assign(field, value),
-                Edit::Assign(value) => {
-                    let value = Some(value.into());
-                    change.element(Element { field: field.into(), value, amount: 0 })
-                }
+                Edit::Assign(value) => change.assign(field, value),
                 Edit::Add(amount) => change.increment(field, amount).without_id(),
                 Edit::Remove => change.remove(field),
             };

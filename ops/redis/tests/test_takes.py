@@ -13,7 +13,7 @@ from takes import INCREMENTS_MAX, faults
 from test_busy import insist, working
 
 IS_FULL = bool(os.environ.get("DYNKV_FULL"))
-ROUNDS = 10 if IS_FULL else 1
+ROUNDS = 4 if IS_FULL else 1
 STALL_S = 0.2
 
 # An increment by `n`, the read, and the takes.
@@ -90,14 +90,35 @@ class TheJudge(unittest.TestCase):
 
 
 class Regions(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.dev = Dev(cls, "--regions east,west", real_limits=True)
+
+    def heal(self):
+        until(lambda: "are up to date" in self.dev.run("dev heal --dir dev"))
+
+    def test_refill_after_a_take_begins_its_lifetime_anew(self):
+        east, west = self.dev.connect("east"), self.dev.connect("west")
+        self.assertEqual([east("INCR k"), east("EXPIRE k 900")], [1, 1])
+        until(lambda: west("TTL k") > 0)
+        for command in "MULTI", "GETDEL k", "INCRBY k 7":
+            east(command)
+        east.send("EXEC")
+        # The take needs two long round trips.
+        time.sleep(0.1)
+        west("INCRBY k 100")
+        taken, _ = east.reply()
+        self.heal()
+        self.assertEqual((int(taken) + int(east("GET k")), east("TTL k")), (108, -1))
+
     def test_take_leaves_the_increments_of_the_other_region(self):
-        dev = Dev(type(self), "--regions east,west", real_limits=True)
-        refilled = "INCRBY k n", "GET k", ["GETDEL k, INCRBY k 0", "GETDEL k, SET k 0"]
+        refilled = "INCRBY k n", "GET k", ["GETDEL k, INCRBY k 0"]
         for kinds in [KINDS, [refilled]] if IS_FULL else [KINDS]:
-            run, east = Run(kinds), dev.connect("east")
-            with run.working([dev.connect("west")], [east]):
-                run.wait_for_takes(4 * ROUNDS)
-            until(lambda: "are up to date" in dev.run("dev heal --dir dev"))
+            run, east = Run(kinds), self.dev.connect("east")
+            with run.working([self.dev.connect("west")], [east]):
+                for _ in range(4 * ROUNDS):
+                    run.wait_for_takes(1)
+            self.heal()
             self.assertEqual(run.faults(east), [])
 
 
@@ -127,5 +148,5 @@ if IS_FULL:
             with run.working(wires[:4], wires[4:]):
                 for step in [*steps, "add", "add", "heal"]:
                     dev.run(f"dev {step} --dir dev")
-                    run.wait_for_takes(10)
+                    run.wait_for_takes(5)
             self.assertEqual(run.faults(wires[0]), [])

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use dynkv_merkle::Span;
-use dynkv_proto::{GcKey, TreePosition};
+use dynkv_proto::{GcKey, State, TreePosition};
 use tokio::time::Instant;
 
 use crate::{
@@ -155,7 +155,14 @@ fn is_deleted_map(replica: &Replica, entry: &Indexed) -> bool {
     }
     let stored = replica.storage.get(Space::Records, &entry.record).ok().flatten();
     let state = stored.and_then(|bytes| Record::decode(bytes).ok()?.decode_state().ok());
-    state.is_some_and(|state| state.siblings().values().all(|version| version.tombstone))
+    state.is_some_and(|state| is_deleted(&state))
+}
+
+/// Whether a state has only tombstones, apart from the setting that a take leaves.
+fn is_deleted(state: &State) -> bool {
+    let versions = || state.siblings().values();
+    let has_tombstone = versions().any(|it| it.tombstone);
+    versions().all(|it| it.tombstone || has_tombstone && it.is_setting())
 }
 
 /// The cutoff that a round would have if no clock is behind. It only chooses the keys.
@@ -180,11 +187,29 @@ pub(super) fn is_due(
 
 #[cfg(test)]
 mod tests {
-    use dynkv_proto::{Actor, ChangeId, State};
+    use dynkv_proto::{Actor, ChangeId, PutId};
+    use dynkv_state::{Change, Delivery, Facts, Operation, Put};
     use dynkv_vclock::CausalContext;
 
     use super::*;
     use crate::replica::garbage::garbage_in;
+
+    #[test]
+    fn taken_map_keeps_its_tombstone_like_a_deleted_one() {
+        let mut facts = Facts::at(5);
+        facts.one_life = true;
+        let mut state = State::default();
+        let change = Change::new(ChangeId::new(5, 0), Delivery::WithId).assign("a", "1");
+        state.write(&Operation::Change(change), &facts, Actor(1, 0)).unwrap();
+        assert!(!is_deleted(&state));
+
+        let mut take = Put::delete(PutId(1), state.context_at(5));
+        take.if_tag = Some(state.tag_at(5));
+        take.is_take = true;
+        state.write(&Operation::Put(take), &facts, Actor(1, 0)).unwrap();
+        assert_eq!(state.siblings().len(), 2);
+        assert!(is_deleted(&state));
+    }
 
     #[test]
     fn state_without_versions_is_as_old_as_its_change() {

@@ -163,6 +163,8 @@ fn take_leaves_the_changes_beyond_a_cut_with_their_lifetime() {
     assert_eq!(run(&cut).result(), [(3, Some(1))]);
     assert_eq!(run(&[&cut[..], &[(0, INCR)]].concat()).result(), [(3, None), (4, None)]);
     assert_eq!(run(&[&cut[..], &[(0, DELETE)]].concat()).result(), []);
+    let window = [(0, Pull(1)), (0, Send(Add, OwnWindow(3)))];
+    assert_eq!(run(&[&cut[..], &window].concat()).result(), [(3, Some(1)), (4, Some(1))]);
 }
 
 #[test]
