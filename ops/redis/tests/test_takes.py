@@ -1,4 +1,4 @@
-"""Collectors lose no increment while faults last. DYNKV_FULL=1 runs all faults, and more of each."""
+"""Collectors lose no increment while faults last. DYNKV_FULL=1 runs more faults."""
 
 import itertools
 import os
