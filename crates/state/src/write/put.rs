@@ -152,9 +152,9 @@ fn covered<'a>(state: &State, put: &'a Put, facts: &Facts) -> Cow<'a, CausalCont
         return Cow::Borrowed(&put.seen);
     }
     if takes_map(state, put) {
-        // The setting stays, because concurrent elements need it.
-        let is_taken = |it: &Version| it.tombstone || it.is_element() && !it.is_setting();
-        let taken = state.siblings().iter().filter(|(_, version)| is_taken(version));
+        // The setting stays for concurrent elements. An expired element may have been prolonged.
+        let tombstones = state.siblings().iter().filter(|(_, version)| version.tombstone);
+        let taken = state.visible_at(facts.now_ms()).chain(tombstones);
         return Cow::Owned(taken.map(|(dot, _)| *dot).collect());
     }
     let (mut covered, now_ms) = (put.seen.clone(), facts.now_ms());

@@ -168,6 +168,12 @@ fn take_leaves_the_changes_beyond_a_cut_with_their_lifetime() {
 }
 
 #[test]
+fn take_spares_a_map_that_its_read_has_found_expired() {
+    let prolonged = [(0, LOGIN), (1, Pull(2)), (0, Send(Expire, Own(3)))];
+    assert_eq!(run(&[&prolonged[..], &[(0, Wait), (1, TAKE)]].concat()).result(), [(0, Some(2))]);
+}
+
+#[test]
 fn take_leaves_the_later_units_of_a_tally() {
     let history = [(1, INCR), (0, Pull(1)), (1, INCR), (0, TAKE)];
     assert_eq!(run(&history).result(), [(1, None)]);
