@@ -6,6 +6,7 @@
 //! - [`engine`]: what a model is, and how it is explored.
 //! - [`changes`]: a change of a map counts once, with or without its id.
 //! - [`conditions`]: which of several conditional writers win.
+//! - [`decided`]: a ballot from the read to the write orders commands that a gateway computes.
 //! - [`disks`]: only an operator gives up the last copy of a write.
 //! - [`folded`]: why a put without a context needs two requests.
 //! - [`founding`]: how a cluster is created at most once.
@@ -15,6 +16,7 @@
 
 pub mod changes;
 pub mod conditions;
+pub mod decided;
 pub mod disks;
 pub mod engine;
 pub mod folded;

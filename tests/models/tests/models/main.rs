@@ -2,6 +2,7 @@
 
 mod changes;
 mod conditions;
+mod decided;
 mod disks;
 mod folded;
 mod founding;
