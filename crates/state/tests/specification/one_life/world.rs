@@ -338,7 +338,9 @@ impl World {
         let is_late = !items_read.is_empty() && life_read.begun < life_found.ended;
         let mut write = Write { life: life.begun, ends_below: life.ended, ..Write::default() };
         let ends = matches!(edit, Edit::Delete | Edit::Replace) && life_read.is_open();
-        let ended = life_found.ended.max(life_read.ended);
+        // A take stores nothing of its writer's context.
+        let told = if edit == Edit::Take { 0 } else { life_read.ended };
+        let ended = life_found.ended.max(told);
         let ended = if ends { ended.max(life_read.begun + 1) } else { ended };
         assert!(life.ended >= ended || is_late, "a life goes on");
         assert!(life.ended <= ended || !is_alive, "a live map has ended");
