@@ -21,6 +21,3 @@ skip() {
 run_or_skip() {
     if has "$1"; then "$@"; else skip "$1 is not installed: see .ci/tools"; fi
 }
-
-# The oldest Rust that a manifest promises.
-rust_of() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$1"; }

@@ -1,7 +1,5 @@
 """Flask's sessions in dynkv. The cookie has only a random id."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import re

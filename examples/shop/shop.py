@@ -1,7 +1,5 @@
 """A web shop whose sessions, carts and view counter are in dynkv."""
 
-from __future__ import annotations
-
 import os
 from datetime import timedelta
 from typing import Any

@@ -115,7 +115,7 @@ def measure(case: str, turn: int, seconds: float = SECONDS_MAX) -> Any:
     return run(timed(case, turn * CALLS_MAX, seconds)) if case in calls else None
 
 
-def start(stack: ExitStack, command: list[str], out: int) -> "subprocess.Popen[bytes]":
+def start(stack: ExitStack, command: list[str], out: int) -> subprocess.Popen[bytes]:
     """Starts a server that ends with the stack."""
     server = stack.enter_context(subprocess.Popen(command, stdout=out))
     stack.callback(server.kill)

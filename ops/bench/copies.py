@@ -51,13 +51,13 @@ class Writer:
     context: str | None = None
     counts: Counter[str] = field(default_factory=Counter)
 
-    def put(self, bucket: "dynkv.Bucket[str]", key: str, value: str, context: str | None) -> str:
+    def put(self, bucket: dynkv.Bucket[str], key: str, value: str, context: str | None) -> str:
         """Returns the context of the answer."""
         stored = bucket.put(key, value, context=context)
         self.counts.update(["puts"] + ["possible duplicates"] * stored.possible_duplicate)
         return stored.context
 
-    def write(self, bucket: "dynkv.Bucket[str]", key: str, way: int) -> None:
+    def write(self, bucket: dynkv.Bucket[str], key: str, way: int) -> None:
         """Puts a value, and removes it in one of five ways."""
         if way == 4:
             self.context = self.put(bucket, self.name, key, self.context)

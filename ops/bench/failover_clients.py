@@ -202,7 +202,7 @@ class Client:
         current = self.current
         try:
             return await asyncio.wait_for(self.servers[current].call(*request), self.attempt_s)
-        except (AttemptError, OSError, EOFError, asyncio.TimeoutError) as error:
+        except (AttemptError, OSError, EOFError) as error:
             if self.moves_on and self.current == current:
                 self.current = (current + 1) % len(self.servers)
             raise AttemptError(repr(error)) from error

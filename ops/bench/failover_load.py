@@ -7,7 +7,6 @@ import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from itertools import count
-from typing import TypeVar
 
 from failover_clients import AttemptError, Pool
 from failover_systems import ATTEMPT_S, VALUE_BYTES, System
@@ -19,8 +18,6 @@ PAUSE_MIN_S = 0.01
 PAUSE_MAX_S = 0.08
 #: A system has not recovered while requests wait longer than this.
 SLOW_S = 0.15
-
-T = TypeVar("T")
 
 
 class Load:
@@ -39,7 +36,9 @@ class Load:
         self.repeated = 0
         self.lag_ms = 0.0
 
-    async def repeat(self, attempt: Callable[[], Awaitable[T]], begun: float | None = None) -> T:
+    async def repeat[T](
+        self, attempt: Callable[[], Awaitable[T]], begun: float | None = None
+    ) -> T:
         """Repeats attempts until one succeeds, or the time of the request is over."""
         give_up = (begun or time.monotonic()) + GIVE_UP_S
         pause_s = PAUSE_MIN_S

@@ -7,7 +7,6 @@ import os
 import re
 import shutil
 import subprocess
-import sys
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
@@ -110,11 +109,12 @@ class Check:
             + " ".join(f"--seed {node}.example.com:7400" for node in NODES)
         )
         shutil.copytree(ROOT / "clients/python/src/dynkv", self.own.home / "dynkv")
-        # Debian's httptools is older than the client needs.
-        pip = [sys.executable, "-m", "pip", "install", "--python-version=3.11"]
-        run(*pip, "--only-binary=:all:", "--target", self.own.home, "httptools==0.9.0")
+        # Debian's Python and httptools are older than the client needs.
+        prefix = self.own.home / "python"
+        run("micromamba", "create", "-yq", "-p", prefix, "-c", "conda-forge", "python=3.15", "pip")
+        run(prefix / "bin/python", "-m", "pip", "install", "httptools==0.9.0")
         shutil.copy(Path(__file__).with_name("writer.py"), self.own.home)
-        command, pipe = [*self.own.shell(), "-c", "python3 writer.py"], subprocess.PIPE
+        command, pipe = [*self.own.shell(), "-c", "python/bin/python writer.py"], subprocess.PIPE
         self.writer = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True)
         self.stack.enter_context(self.writer)
 

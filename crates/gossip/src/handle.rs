@@ -141,10 +141,10 @@ impl<N: Ord + Hash + Clone, P: Payload> Gossip<N, P> {
             }
             // A rejection in the first state that arrives of a node may be years old.
             let after = self.rejection(&id);
-            if let Some((rejected, by)) = after.filter(|_| before.is_heard) {
-                if before.rejection != after {
-                    effects.push(Effect::Conflict { id, rejected, by });
-                }
+            if let Some((rejected, by)) = after.filter(|_| before.is_heard)
+                && before.rejection != after
+            {
+                effects.push(Effect::Conflict { id, rejected, by });
             }
         }
         if !handled.changed.is_empty() {

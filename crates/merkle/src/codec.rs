@@ -241,8 +241,9 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn sums(&mut self, count: usize) -> Result<Vec<u64>, DecodeError> {
-        let number = |sum: &[u8]| sum.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-        Ok(self.take(SUM_BYTES * count)?.chunks_exact(SUM_BYTES).map(number).collect())
+        let number =
+            |sum: &[u8; SUM_BYTES]| sum.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+        Ok(self.take(SUM_BYTES * count)?.as_chunks().0.iter().map(number).collect())
     }
 
     pub(crate) fn finish(self) -> Result<(), DecodeError> {

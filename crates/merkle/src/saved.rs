@@ -109,8 +109,9 @@ impl Tree {
         if leaves.len() != SUM << depth {
             return Err(cut);
         }
-        let number = |leaf: &[u8]| leaf.iter().fold(0, |sum, byte| sum << 8 | u128::from(*byte));
-        let leaves = leaves.chunks_exact(SUM).map(number);
+        let number =
+            |leaf: &[u8; SUM]| leaf.iter().fold(0, |sum, byte| sum << 8 | u128::from(*byte));
+        let leaves = leaves.as_chunks().0.iter().map(number);
         Ok(Self::from_leaves(span, depth, u64::from_be_bytes(len), leaves))
     }
 }

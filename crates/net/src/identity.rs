@@ -246,6 +246,7 @@ impl From<CertificateError> for IdentityError {
 
 /// The cryptography of the `ring` crate, with the cheapest cipher first: AES with 128-bit keys,
 /// which the QUIC handshake needs anyway.
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but needs only a C compiler")]
 fn provider() -> CryptoProvider {
     use rustls::crypto::ring::cipher_suite::{
         TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256,

@@ -223,10 +223,10 @@ impl History {
         while !reader.is_empty() {
             room_for(entries.len() + 1)?;
             let entry = reader.entry()?;
-            if let Some(Founding { id, .. }) = entry.founding() {
-                if let Some(ours) = founding.replace(*id) {
-                    return Err(HistoryError::OtherFounding { ours, theirs: *id }.into());
-                }
+            if let Some(Founding { id, .. }) = entry.founding()
+                && let Some(ours) = founding.replace(*id)
+            {
+                return Err(HistoryError::OtherFounding { ours, theirs: *id }.into());
             }
             if entries.last().is_some_and(|last| *last >= entry) {
                 return Err(DecodeError::OutOfOrder { index: entries.len() });
@@ -261,9 +261,8 @@ impl CachedDigest {
 
     /// Threads that do this at the same time store the same digest.
     fn set(&self, digest: [u8; 16]) {
-        for (word, bytes) in self.words.iter().zip(digest.chunks_exact(4)) {
-            let bytes = bytes.try_into().expect("four bytes");
-            word.store(u32::from_be_bytes(bytes), Memory::Relaxed);
+        for (word, bytes) in self.words.iter().zip(digest.as_chunks().0) {
+            word.store(u32::from_be_bytes(*bytes), Memory::Relaxed);
         }
         self.is_known.store(true, Memory::Release);
     }

@@ -9,6 +9,7 @@ pub mod limits;
 pub mod peer;
 pub mod process;
 mod skip;
+pub mod tls;
 pub mod wait;
 
 pub use skip::skip;

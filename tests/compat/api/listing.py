@@ -82,7 +82,7 @@ def nearest(path: ItemPath, names: list[str]) -> str:
 
 
 class Crate:
-    def __init__(self, document: Json, ours: dict[str, "Crate"]) -> None:
+    def __init__(self, document: Json, ours: dict[str, Crate]) -> None:
         """`ours` must hold all our crates, by name, before any facts are listed."""
         self.index = document["index"]
         self.paths = document["paths"]
@@ -105,7 +105,7 @@ class Crate:
     def items(self, ids: Iterable[int | None]) -> list[Json]:
         return [self.index[str(id_)] for id_ in ids if id_ is not None]
 
-    def exports(self, prefix: str, module: Json) -> Iterator[tuple[str, "Crate", Json]]:
+    def exports(self, prefix: str, module: Json) -> Iterator[tuple[str, Crate, Json]]:
         """The items in and below a module, each with its public name and its defining crate."""
         for entry in self.items(module["inner"]["module"]["items"]):
             use = entry["inner"].get("use")
@@ -120,7 +120,7 @@ class Crate:
             else:
                 yield from owner.exports(f"{name}::", item)
 
-    def definition(self, use: Json) -> tuple["Crate", Json] | None:
+    def definition(self, use: Json) -> tuple[Crate, Json] | None:
         """The item that a re-export names, with its crate. `None` if the crate is not ours."""
         if (item := self.index.get(str(use["id"]))) and not item["crate_id"]:
             return self, item

@@ -383,7 +383,7 @@ pub fn roll_call_passes_new_buckets(seed: u64) -> Verdict {
         let mut stage = Stage::new(seed, 12).await;
         let client = stage.client.clone();
         let set_up_buckets = async {
-            for tenant in 0.. {
+            for tenant in 0..u32::MAX {
                 let change = BucketTtl { bucket: format!("tenant-{tenant}"), ttl_ms: Some(60_000) };
                 // The node that is asked may have left.
                 drop(client.propose(change.to_change(), Vec::new()).await);

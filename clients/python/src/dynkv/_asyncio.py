@@ -4,8 +4,6 @@ Connections are plain sockets, because a transport of asyncio belongs to one loo
 serve one `asyncio.run` after the other, and can be closed without a loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -14,12 +12,9 @@ import struct
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 from ._connections import READ_BYTES, Address, Connection, GivesUp, ticks
-
-A = TypeVar("A")
-T = TypeVar("T")
 
 # Further calls wait for their turn, so that a burst does not open a connection for each call.
 _CALLS_MAX = 32
@@ -56,7 +51,7 @@ class _Connection(Connection):
         if sent < len(data):
             await self._in_time(asyncio.get_running_loop().sock_sendall(self.socket, data[sent:]))
 
-    async def _in_time(self, waiting: Coroutine[Any, Any, T]) -> T:
+    async def _in_time[T](self, waiting: Coroutine[Any, Any, T]) -> T:
         # `asyncio.wait_for` would cost a task for each read.
         self._tick(ticks(self._timeout_s, self.gives_up))
         try:
@@ -120,7 +115,7 @@ class Asyncio:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def call(self, function: Callable[[A], T], argument: A) -> T:
+    async def call[A, T](self, function: Callable[[A], T], argument: A) -> T:
         def run() -> T:
             try:
                 return function(argument)
@@ -155,7 +150,7 @@ async def _connect(
 
 
 async def _open(opened: socket.socket, peer: Any, waits: Iterator[float]) -> None:
-    # Before Python 3.12, `asyncio.wait_for` can swallow a cancellation.
+    # A task, so that the attempt goes on from one wait to the next.
     connecting = asyncio.ensure_future(asyncio.get_running_loop().sock_connect(opened, peer))
     try:
         for wait_s in waits:

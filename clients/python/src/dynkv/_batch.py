@@ -1,7 +1,5 @@
 """Many operations in few requests. Only those that failed are repeated, each with its own id."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from typing import Any

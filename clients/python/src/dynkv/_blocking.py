@@ -5,8 +5,6 @@ blocks instead of suspending the coroutine, so one step runs it to its end witho
 `dynkv.aio` awaits the same coroutines, which it finds as `__wrapped__`, with another runtime.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools
@@ -16,16 +14,12 @@ import socket
 import sys
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from ._connections import READ_BYTES, TICK_S, Address, Connection, GivesUp, ticks
 
-A = TypeVar("A")
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def operation(function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
+def operation[**P, T](function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
     """Turns a coroutine function into a blocking function."""
 
     @functools.wraps(function)
@@ -45,11 +39,11 @@ def operation(function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
     return run
 
 
-def stream(function: Callable[P, AsyncGenerator[T, None]]) -> Callable[P, Generator[T, None, None]]:
+def stream[**P, T](function: Callable[P, AsyncGenerator[T]]) -> Callable[P, Generator[T]]:
     """Turns an asynchronous generator function into a blocking one."""
 
     @functools.wraps(function)
-    def iterate(*args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
+    def iterate(*args: P.args, **kwargs: P.kwargs) -> Generator[T]:
         items = function(*args, **kwargs)
         try:
             while True:
@@ -63,7 +57,7 @@ def stream(function: Callable[P, AsyncGenerator[T, None]]) -> Callable[P, Genera
 
 
 @operation
-async def _step(step: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def _step[T](step: Callable[[], Coroutine[Any, Any, T]]) -> T:
     # Otherwise an event loop of this thread would adopt the generators, and close them at its end.
     hooks = sys.get_asyncgen_hooks()
     try:
@@ -88,7 +82,7 @@ class _Connection(Connection):
     async def _read(self) -> bytes:
         return self._in_time(self.socket.recv, READ_BYTES)
 
-    def _in_time(self, step: Callable[[A], T], argument: A) -> T:
+    def _in_time[A, T](self, step: Callable[[A], T], argument: A) -> T:
         """Calls a method of the socket, again after each tick."""
         wait_s = self._timeout_s if self.gives_up is None else min(self._timeout_s, TICK_S)
         # Only a slow request pays for the generator.
@@ -147,5 +141,5 @@ class Blocking:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 (there is no event loop)
 
-    async def call(self, function: Callable[[A], T], argument: A) -> T:
+    async def call[A, T](self, function: Callable[[A], T], argument: A) -> T:
         return function(argument)

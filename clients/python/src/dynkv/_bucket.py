@@ -1,7 +1,5 @@
 """Reading and writing the keys of a bucket."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import os
@@ -9,7 +7,7 @@ import random
 import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 from urllib.parse import quote, quote_from_bytes
 
 from . import _batch
@@ -33,12 +31,9 @@ from ._wire import (
     value_of,
 )
 
-K = TypeVar("K", bound=str | bytes)
-T = TypeVar("T")
-
 
 @dataclass(frozen=True)
-class Versions(Generic[T]):
+class Versions[T]:
     """What a key holds: no value, one, or several that were written at the same time."""
 
     values: list[T]
@@ -70,7 +65,7 @@ class Stored:
 
 
 @dataclass(frozen=True)
-class Event(Generic[T]):
+class Event[T]:
     """What a watch reports.
 
     kind: "change" has the latest state of a key. After "reset", all keys are reported again, and
@@ -107,7 +102,7 @@ class Event(Generic[T]):
         return fields_of("", self._described, self._bucket._codec)
 
 
-class Bucket(Generic[T]):
+class Bucket[T]:
     """Keys with values of one type. Keys are text or bytes."""
 
     def __init__(
@@ -355,7 +350,7 @@ class Bucket(Generic[T]):
         start: str | bytes | None = None,
         before: str | bytes | None = None,
         limit: int | None = None,
-    ) -> AsyncGenerator[str | bytes, None]:
+    ) -> AsyncGenerator[str | bytes]:
         """Yields the keys with a prefix. Those that are not UTF-8 are bytes.
 
         after: continue a list with the same order behind this key.
@@ -381,7 +376,7 @@ class Bucket(Generic[T]):
             raise IncompleteError(f"the list of {self.name} is incomplete: keys may be missing")
 
     @stream
-    async def changes(self, key: str | bytes) -> AsyncGenerator[T | None, None]:
+    async def changes(self, key: str | bytes) -> AsyncGenerator[T | None]:
         """Yields the value now and after each change, for ever. Fast changes may be skipped."""
         versions = await self._read(key, {})
         while True:
@@ -451,7 +446,7 @@ class Bucket(Generic[T]):
         return {key: self._of_json(one, "") for key, one in read.items()}
 
     @operation
-    async def put_many(
+    async def put_many[K: str | bytes](
         self,
         values: Mapping[K, T],
         *,
@@ -522,7 +517,7 @@ class Bucket(Generic[T]):
     @stream
     async def _events(
         self, prefix: str | bytes = "", *, cursor: str | None = None, skip_existing: bool = False
-    ) -> AsyncGenerator[Event[T], None]:
+    ) -> AsyncGenerator[Event[T]]:
         parameters = {"prefix": prefix or None, "skip_existing": skip_existing or None}
         received = messages(self._transport, f"/v1/watch/{self._quoted}", parameters, cursor)
         async with contextlib.aclosing(received):

@@ -1,7 +1,5 @@
 """The maps that have refused an id lately. Their changes go without one at once."""
 
-from __future__ import annotations
-
 import time
 
 # After this time, a map is offered an id again.

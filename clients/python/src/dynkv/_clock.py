@@ -1,7 +1,5 @@
 """The time of the cluster, with which a write keeps its late attempts from being carried out."""
 
-from __future__ import annotations
-
 import time
 
 from ._reader import Answer

@@ -1,15 +1,11 @@
 """How values become bytes and back."""
 
-from __future__ import annotations
-
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ._json import Json
 
-T = TypeVar("T")
 
-
-class Codec(Protocol[T]):
+class Codec[T](Protocol):
     """Converts values of one type. Any object with these three members will do."""
 
     content_type: str
@@ -51,6 +47,6 @@ BYTES: Codec[bytes] = _Bytes()
 _VERBATIM_JSON: Codec[Any] = Json(is_verbatim=True)
 
 
-def for_editing(codec: Codec[T]) -> Codec[T]:
+def for_editing[T](codec: Codec[T]) -> Codec[T]:
     """The codec with which `update` and `edit` read and write a value."""
     return _VERBATIM_JSON if codec is JSON else codec

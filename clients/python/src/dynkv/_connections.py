@@ -1,7 +1,5 @@
 """Addresses, connections, and the pool of idle ones."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import itertools
@@ -12,13 +10,10 @@ import ssl
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
-from typing import Protocol, TypeVar
+from typing import Protocol
 from urllib.parse import quote, urlsplit
 
 from ._reader import Reader
-
-A = TypeVar("A")
-T = TypeVar("T")
 
 #: The most bytes that one read of a socket returns.
 READ_BYTES = 1 << 16
@@ -181,7 +176,7 @@ class Runtime(Protocol):
     async def sleep(self, seconds: float) -> None:
         """Pauses the call."""
 
-    async def call(self, function: Callable[[A], T], argument: A) -> T:
+    async def call[A, T](self, function: Callable[[A], T], argument: A) -> T:
         """Calls a function of the application, which may block."""
 
 

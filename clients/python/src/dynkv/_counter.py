@@ -1,7 +1,5 @@
 """A key that is just one counter."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Persistent connections to gateways, and repetition of requests that failed."""
 
-from __future__ import annotations
-
 import copy
 import json
 import random
@@ -11,7 +9,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlencode
 
 from ._blocking import Blocking, operation
@@ -23,8 +21,6 @@ from ._interrupt import follow
 from ._reader import Answer
 from ._route import Route
 from ._silence import Liveness
-
-T = TypeVar("T")
 
 # Another gateway, or the same one a moment later, may answer instead.
 REPEATED = {502, 503, 504}
@@ -203,19 +199,19 @@ class Transport:
             raise problem(answer, request)
         return answer.json()
 
-    async def lines(self, request: Request) -> AsyncGenerator[Any, None]:
+    async def lines(self, request: Request) -> AsyncGenerator[Any]:
         """Like `text_lines`, for lines of JSON."""
         async with aclosing(self.text_lines(request)) as lines:
             async for line in lines:
                 if line.strip():
                     yield json.loads(line)
 
-    async def text_lines(self, request: Request) -> AsyncGenerator[str, None]:
+    async def text_lines(self, request: Request) -> AsyncGenerator[str]:
         """Yields the lines of an answer while they arrive. Repeats only until the first one."""
 
         async def attempt(
             gateway: _Gateway, request: Request, timeout_s: float
-        ) -> tuple[_Gateway, str | None, AsyncGenerator[str, None]]:
+        ) -> tuple[_Gateway, str | None, AsyncGenerator[str]]:
             follow(None)
             lines = gateway.lines(request, timeout_s)
             return gateway, await anext(lines, None), lines
@@ -235,7 +231,7 @@ class Transport:
                 outcome = "unknown" if request.is_write else "not_done"
                 raise _no_answer(gateway, error, request, outcome) from error
 
-    async def _repeat(
+    async def _repeat[T](
         self,
         request: Request,
         attempt: Callable[[_Gateway, Request, float], Awaitable[T]],
@@ -421,7 +417,7 @@ class _Gateway:
         self.liveness.note_answer()
         return answer
 
-    async def lines(self, request: Request, timeout_s: float) -> AsyncGenerator[str, None]:
+    async def lines(self, request: Request, timeout_s: float) -> AsyncGenerator[str]:
         pool = self._own_pool()
         connection = await self._begin(pool, request, timeout_s)
         reader, rest = connection.reader, b""

@@ -1,7 +1,5 @@
 """Ending a blocking watch from another thread than the one that waits for it."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -5,8 +5,6 @@ arithmetic gives an ordinary float, so only a number that the program has left a
 Some libraries refuse subclasses of float, so all other numbers are ordinary floats.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import Counter

@@ -1,13 +1,11 @@
 """Maps and sets, whose concurrent changes the store merges."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from dataclasses import field as data_field
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ._blocking import operation
 from ._codecs import Codec
@@ -15,14 +13,12 @@ from ._errors import RequestError
 from ._http import DO_NOT_REPEAT, NO_ID, Request, Transport
 from ._wire import seconds_left, ttl_text, value_member
 
-T = TypeVar("T")
-
 #: The field of a key that is just one counter.
 COUNTER_FIELD = "value"
 
 
 @dataclass(frozen=True)
-class Fields(Generic[T]):
+class Fields[T]:
     """A map or a set, as one read has seen it."""
 
     #: Pass it to a change, to remove or replace only what this read has seen.
@@ -69,12 +65,12 @@ class Fields(Generic[T]):
         return True
 
 
-def fields_of(context: str, described: Mapping[str, Any], codec: Codec[T]) -> Fields[T]:
+def fields_of[T](context: str, described: Mapping[str, Any], codec: Codec[T]) -> Fields[T]:
     fields, expires_ms = described.get("fields", {}), described.get("expires_ms")
     return Fields(context, fields, codec, seconds_left(described), expires_ms)
 
 
-class Map(Generic[T]):
+class Map[T]:
     """A key that holds named fields. No change takes effect twice.
 
     Increments add up. An assignment or a removal replaces only what it has seen, so a concurrent

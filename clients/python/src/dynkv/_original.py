@@ -1,7 +1,5 @@
 """The properties that `update` and `edit` carry from the values they read to the one they write."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

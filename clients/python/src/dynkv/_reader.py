@@ -1,7 +1,5 @@
 """Reads the answers of one connection with httptools. It does no I/O."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which gateway a call asks first. Gateways are numbered in the order of the user's preference."""
 
-from __future__ import annotations
-
 import time
 
 # A failed gateway rests this many times as long as its failure took, so a hang delays few calls.

@@ -5,8 +5,6 @@ Silence is counted in ticks of a wait on a socket, so a pause of this process is
 A wrong verdict is as safe as a broken connection: see `Transport._set_times`.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

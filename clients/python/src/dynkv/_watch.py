@@ -1,19 +1,15 @@
 """Following the changes of a bucket, through lost connections and failed gateways."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random
 from collections.abc import AsyncGenerator, Generator, Iterator
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ._errors import RequestError
 from ._http import REPEATED, Request, Transport, problem_of
 from ._interrupt import Interrupt, Interrupted
-
-T = TypeVar("T")
 
 # A gateway sends a comment more often than this, so a longer silence is a lost connection.
 _SILENCE_S = 30.0
@@ -22,10 +18,10 @@ _PAUSE_MAX_S = 0.5
 _CURSOR_HEADER_MAX = 6000
 
 
-class Watch(Generic[T]):
+class Watch[T]:
     """An endless iterator of events. Any thread may close it."""
 
-    def __init__(self, events: Generator[T, None, None]) -> None:
+    def __init__(self, events: Generator[T]) -> None:
         self._events = events
         self._interrupt = Interrupt()
 
@@ -64,7 +60,7 @@ class Message:
 
 async def messages(
     transport: Transport, path: str, parameters: dict[str, Any], cursor: str | None
-) -> AsyncGenerator[Message, None]:
+) -> AsyncGenerator[Message]:
     """Yields events for ever. Only a refusal, or a failure before the first answer, is raised."""
     has_begun = False
     while True:

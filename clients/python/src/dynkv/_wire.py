@@ -1,7 +1,5 @@
 """Keys, values and lifetimes as the gateway reads and writes them."""
 
-from __future__ import annotations
-
 import base64
 import math
 from collections.abc import Mapping

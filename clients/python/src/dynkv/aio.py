@@ -8,14 +8,12 @@ run in other threads, so they may block. A cancelled call begins no further atte
 that a gateway has already received may take effect.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from types import MethodType
-from typing import Any, Generic, ParamSpec, TypeVar, overload
+from typing import Any, Self, overload
 
 from . import _bucket, _counter, _map, _store
 from ._asyncio import Asyncio
@@ -23,16 +21,15 @@ from ._codecs import JSON, Codec
 
 __all__ = ["Bucket", "Counter", "Map", "Store", "connect"]
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 
 def _unwrapped(method: Any) -> Any:
     """The asynchronous method from which `operation` or `stream` has made a blocking one."""
     return MethodType(method.__wrapped__, method.__self__)
 
 
-def _awaited(runtime: Asyncio, blocking: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
+def _awaited[**P, T](
+    runtime: Asyncio, blocking: Callable[P, T]
+) -> Callable[P, Coroutine[Any, Any, T]]:
     method: Callable[P, Coroutine[Any, Any, T]] = _unwrapped(blocking)
 
     @functools.wraps(method)
@@ -43,12 +40,12 @@ def _awaited(runtime: Asyncio, blocking: Callable[P, T]) -> Callable[P, Coroutin
     return call
 
 
-def _stream(blocking: Callable[P, Iterator[T]]) -> Callable[P, AsyncGenerator[T, None]]:
-    method: Callable[P, AsyncGenerator[T, None]] = _unwrapped(blocking)
+def _stream[**P, T](blocking: Callable[P, Iterator[T]]) -> Callable[P, AsyncGenerator[T]]:
+    method: Callable[P, AsyncGenerator[T]] = _unwrapped(blocking)
     return method
 
 
-class Map(Generic[T]):
+class Map[T]:
     """See `dynkv.Map`."""
 
     def __init__(self, blocking: _map.Map[T], runtime: Asyncio) -> None:
@@ -79,7 +76,7 @@ class Counter:
         return self._blocking.expires_ms
 
 
-class Bucket(Generic[T]):
+class Bucket[T]:
     """See `dynkv.Bucket`."""
 
     def __init__(self, blocking: _bucket.Bucket[T], runtime: Asyncio) -> None:
@@ -137,7 +134,7 @@ class Store:
     ) -> Bucket[Any]: ...
 
     @overload
-    def bucket(
+    def bucket[T](
         self,
         name: str,
         merge: Callable[[Sequence[T]], T] | None = None,
@@ -166,7 +163,7 @@ class Store:
         self._runtime.close()
         self._blocking.close()
 
-    async def __aenter__(self) -> Store:  # noqa: PYI034 (Python 3.10 has no Self)
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -74,7 +74,7 @@ pub(crate) fn disk_bytes(folder: &Path) -> u64 {
     // Unreadable entries are skipped, because nodes delete files while they run.
     let entries = WalkDir::new(folder).into_iter().filter_map(Result::ok);
     entries
-        .filter_map(|entry| entry.metadata().ok())
+        .filter_map(|entry| fs::symlink_metadata(entry.path()).ok())
         .filter(fs::Metadata::is_file)
         .map(|file| occupied(&file))
         .sum()

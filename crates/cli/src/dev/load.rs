@@ -34,7 +34,7 @@ async fn run(client: Client, per_second: u32) {
     let mut ticks = interval(Duration::from_millis(1400) / per_second);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut running = JoinSet::new();
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         ticks.tick().await;
         while running.try_join_next().is_some() {}
         if running.len() < RUNNING_MAX {

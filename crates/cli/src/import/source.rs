@@ -167,7 +167,7 @@ impl Opened {
     }
 }
 
-fn walk(root: &Path) -> impl Iterator<Item = walkdir::Result<DirEntry>> + Send + use<> {
+fn walk(root: &Path) -> impl Iterator<Item = Result<DirEntry, walkdir::Error>> + Send + use<> {
     // The root may be a link. Links below it are not followed: they could lead out of the folder or
     // in circles.
     WalkDir::new(root).min_depth(1).follow_root_links(true).sort_by_file_name().into_iter()
@@ -178,7 +178,7 @@ fn tree_item(
     root: &Path,
     target: &Target,
     read_bytes: &mut u64,
-    found: walkdir::Result<DirEntry>,
+    found: Result<DirEntry, walkdir::Error>,
 ) -> Option<Item> {
     let unreadable = |error: &dyn std::fmt::Display| ItemError::Read { reason: error.to_string() };
     let (place, entry) = match found {

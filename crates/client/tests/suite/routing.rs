@@ -143,7 +143,7 @@ fn fail_puts(cluster: &FakeCluster, times: usize, reaction: fn() -> Reaction) {
         cluster.script(id, move |frame| {
             let fails = frame.kind == kinds::PUT
                 && left
-                    .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1))
+                    .try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1))
                     .is_ok();
             fails.then(reaction)
         });

@@ -1,5 +1,7 @@
 //! Helpers for tests: certificates, nodes that run until they are dropped, and plain quinn peers.
 
+#![expect(deprecated, reason = "the builders of rustls select ring, like the product")]
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -198,7 +200,8 @@ impl ServerCertVerifier for AnyServer {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        rustls::crypto::ring::default_provider()
+        rustls::ClientConfig::builder()
+            .crypto_provider()
             .signature_verification_algorithms
             .supported_schemes()
     }
@@ -215,10 +218,7 @@ pub(crate) async fn raw_connect(
     issued: Option<&Issued>,
     alpn: &[u8],
 ) -> Result<(quinn::Endpoint, quinn::Connection), quinn::ConnectionError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = rustls::ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .unwrap()
+    let builder = rustls::ClientConfig::builder()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyServer));
     let mut config = match issued {
@@ -238,13 +238,8 @@ pub(crate) async fn raw_connect(
 /// Starts a plain quinn server with this certificate. It requests no certificate from its clients.
 pub(crate) fn raw_server(issued: &Issued, alpn: &[u8]) -> quinn::Endpoint {
     let (chain, key) = pem(issued);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut config = rustls::ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(chain, key)
-        .unwrap();
+    let mut config =
+        rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();
     config.alpn_protocols = vec![alpn.to_vec()];
     let config =
         quinn::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(config).unwrap()));

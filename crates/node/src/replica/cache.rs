@@ -40,7 +40,6 @@ impl Inner {
     fn new(bytes: u64, changes: Vec<Changes>) -> Inner {
         let count = (bytes / 2048).max(1) as usize;
         let entries = unsync::Cache::with(
-            count,
             bytes,
             ByMemory,
             RandomState::default(),

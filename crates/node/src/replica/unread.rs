@@ -39,7 +39,7 @@ impl SkipPause {
     /// Counts a write. Returns whether it belongs to a pause.
     fn counts_down(&self) -> bool {
         let count = |left: u32| left.checked_sub(1);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, count).is_ok()
     }
 }
 

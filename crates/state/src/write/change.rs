@@ -99,7 +99,7 @@ fn covered<'a>(state: &State, change: &'a Change, facts: &Facts) -> Cow<'a, Caus
 /// A change that leaves only the dots of this one, by which replicas acknowledge and recognize it.
 fn without_effect(change: &Change) -> Change {
     let dots = (change.id.first_dot().actor, change.elements.len() as u64);
-    let dots = Some(dots).filter(|_| change.delivery != Delivery::Once);
+    let dots = (change.delivery != Delivery::Once).then_some(dots);
     let seen = CausalContext::from_parts(dots, []);
     Change { seen, is_partial: true, ..Change::new(change.id, change.delivery) }
 }
@@ -174,7 +174,7 @@ pub(super) fn apply(
         id.first_dot()
     };
     if let Some(wanted) = wanted {
-        let id = Some(*id).filter(|_| change.delivery != Delivery::Once);
+        let id = (change.delivery != Delivery::Once).then_some(*id);
         wanted.write(&mut state, id, seen, writer)?;
     }
     let size = Size::of(&state, now_ms);

@@ -144,7 +144,7 @@ fn after(present: Setting, expiry: MapExpiry, is_default: bool) -> Wanted {
         MapExpiry::Kept => None,
         MapExpiry::Window(_) if present.is_own => None,
         _ if is_default && present.is_own => None,
-        MapExpiry::Never => Some(FOREVER_MS).filter(|_| !is_default),
+        MapExpiry::Never => (!is_default).then_some(FOREVER_MS),
         MapExpiry::Sliding(ms) | MapExpiry::Window(ms) if !is_default || has_no_expiry => Some(ms),
         MapExpiry::Sliding(ms) => Some(ms.max(present.until_ms)),
         MapExpiry::Window(_) => None,

@@ -209,7 +209,7 @@ impl Health {
     /// that time.
     pub(super) fn note_commit(&self, bytes: u64) {
         let less = |free: u64| (free < u64::MAX).then(|| free.saturating_sub(COPIES * bytes));
-        let _ = self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        let _ = self.free_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 
     /// Counts bytes that a merge has written, until it gives them back.

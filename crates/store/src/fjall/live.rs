@@ -63,7 +63,7 @@ impl LiveBytes {
     /// and the caller must compact them.
     pub(super) fn take_stale_hints(&self, bytes: u64) -> bool {
         let take = |stale| (stale >= bytes).then_some(0);
-        self.stale_hints.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.stale_hints.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
     /// Makes the number of stale bytes unknown, because the hints were not compacted after all.
@@ -88,8 +88,7 @@ impl LiveBytes {
                 if *space == Space::Hints && old > 0 {
                     let add = |stale: u64| stale.checked_add(old);
                     // Fails only while the number is unknown.
-                    let _ =
-                        self.stale_hints.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+                    let _ = self.stale_hints.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
                 }
                 after = after.saturating_sub(old);
             }

@@ -19,7 +19,7 @@ use dynkv_tests::{
 };
 use hyper::HeaderMap;
 use rustls::{
-    ClientConfig, RootCertStore,
+    RootCertStore,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
 };
 use tokio::net::TcpStream;
@@ -75,11 +75,7 @@ pub(crate) async fn connect(
     // The checks of a browser: the authority, the dates and the host name.
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(cluster.ca().cert_pem().as_bytes()).unwrap()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .unwrap()
-        .with_root_certificates(roots);
+    let config = dynkv_tests::tls::client().with_root_certificates(roots);
     let mut config = match shown {
         Shown::Certificate(issued) => {
             let cert = CertificateDer::from_pem_slice(issued.cert_pem.as_bytes()).unwrap();

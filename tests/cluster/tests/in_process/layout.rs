@@ -165,12 +165,9 @@ fn packages_are_described_and_inherit_settings() {
     for package in members(&metadata) {
         let name = package.name.as_str();
         let manifest = fs::read_to_string(&package.manifest_path).expect("the manifest");
-        // The pure crates are for other projects, too: each states its own lowest version of Rust.
-        let own_rust = PURE.contains(&name) && manifest.contains("\nrust-version = \"");
         for inherited in ["version", "edition", "rust-version", "license"] {
             assert!(
-                manifest.contains(&format!("{inherited}.workspace = true\n"))
-                    || own_rust && inherited == "rust-version",
+                manifest.contains(&format!("{inherited}.workspace = true\n")),
                 "{name}: {inherited}"
             );
         }

@@ -73,10 +73,7 @@ impl ServerCertVerifier for AnyServer {
 /// Connects with the given certificate, or with none, and sends `bytes` on a stream. Returns the
 /// answer, and why the connection ended.
 async fn send_raw(to: SocketAddr, show: Option<&Issued>, bytes: &[u8]) -> (Vec<u8>, String) {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = rustls::ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .unwrap()
+    let tls = dynkv_tests::tls::client()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyServer));
     let mut tls = match show {

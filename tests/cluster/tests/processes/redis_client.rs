@@ -9,7 +9,7 @@ use std::{
 
 use dynkv_tests::wait::WAIT_MAX;
 use rustls::{
-    ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    ClientConnection, RootCertStore, StreamOwned,
     pki_types::{CertificateDer, pem::PemObject},
 };
 
@@ -35,12 +35,7 @@ impl RedisClient {
     pub(crate) fn tls(address: &str, ca: &Path) -> RedisClient {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let config = dynkv_tests::tls::client().with_root_certificates(roots).with_no_client_auth();
         let stream = connect(address);
         let host: IpAddr = stream.peer_addr().unwrap().ip();
         let connection = ClientConnection::new(Arc::new(config), host.into()).unwrap();

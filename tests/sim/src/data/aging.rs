@@ -71,7 +71,7 @@ pub fn rate_across_regions(seed: u64) -> f64 {
         sleep(2 * SECOND).await;
         client.propose(grace(0), Vec::new()).await.expect(NO_FAULTS);
         let writes = async {
-            for number in 0.. {
+            for number in 0..usize::MAX {
                 client.put("other", key(number), "v").w(3).await.expect(NO_FAULTS);
             }
         };

@@ -48,7 +48,7 @@ proptest! {
         let mut write = |stored: &mut BTreeMap<Bytes, Weight>| {
             let Some((number, new, luck)) = writes.next() else { return false };
             let old = stored.insert(key(number), new.clone()).unwrap_or_default();
-            sizes.change(&key(number), Some(&old).filter(|_| luck > 0), &new);
+            sizes.change(&key(number), (luck > 0).then_some(&old), &new);
             true
         };
         while write(&mut stored) || sizes.counted().is_empty() {

@@ -70,12 +70,7 @@ impl Gateways {
     pub(super) fn new(ca: &Path, token: &str) -> Gateways {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let tls = dynkv_tests::tls::client().with_root_certificates(roots).with_no_client_auth();
         // Until the first answer. All processes have the clock of this machine.
         let time = Mutex::new((UNIX_EPOCH.elapsed().unwrap(), Instant::now()));
         Gateways {

@@ -1,0 +1,9 @@
+//! TLS for the clients that tests write themselves.
+
+use rustls::{ClientConfig, ConfigBuilder, WantsVerifier};
+
+/// The settings of a client, before it is told whom to trust.
+#[expect(deprecated, reason = "it selects ring, like the product")]
+pub fn client() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder()
+}
