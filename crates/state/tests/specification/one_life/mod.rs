@@ -158,6 +158,14 @@ fn delete_ends_the_changes_beyond_a_cut() {
 }
 
 #[test]
+fn removal_passes_on_an_earlier_removal_that_its_writer_has_read() {
+    let remove = Send(Remove("x"), Unset);
+    let removed_elsewhere = [(0, Send(Add, Unset)), (0, ReadEarly), (1, remove)];
+    let steps = [&removed_elsewhere[..], &[(1, ReadEarly), (0, remove)]].concat();
+    assert_eq!(run(&steps).result(), []);
+}
+
+#[test]
 fn take_leaves_the_changes_beyond_a_cut_with_their_lifetime() {
     let cut = [(0, LOGIN), (0, INCR), (1, Pull(2)), (0, TAKE), (1, INCR)];
     assert_eq!(run(&cut).result(), [(3, Some(1))]);

@@ -40,9 +40,14 @@ impl<'a> Heard<'a> {
         self.writes().map(|(_, it)| it.ends_below).max().unwrap_or(0)
     }
 
+    /// The items that a write has removed, also those of which only the removal was heard.
+    pub(super) fn removed(self) -> Set {
+        self.writes().fold(0, |all, (_, it)| all | it.removes)
+    }
+
     /// The items that no write has removed, also those of ended lives.
     fn unremoved(self) -> impl Iterator<Item = (usize, &'a Write)> {
-        let removed = self.writes().fold(0, |all, (_, it)| all | it.removes);
+        let removed = self.removed();
         self.writes().filter(move |(number, it)| it.adds.is_some() && removed >> number & 1 == 0)
     }
 

@@ -399,7 +399,8 @@ impl World {
                 let is_named = |item: &usize| self.writes[*item].adds.unwrap().0 == field;
                 // The coordinator also removes what the writer knows to be gone.
                 let held = self.heard(found.heard).items().map(|(item, _)| item);
-                let held = held.filter(|item| read.heard >> item & 1 == 1);
+                let known = read.heard | self.heard(read.heard).removed();
+                let held = held.filter(|item| known >> item & 1 == 1);
                 let items = read.shown(read_ms).into_keys().chain(held).filter(is_named);
                 items.fold(0, |all, item| all | 1 << item)
             }
