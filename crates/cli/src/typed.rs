@@ -13,9 +13,13 @@ use serde::{Deserialize, Deserializer};
 
 /// Reads `256MiB`, `1.5 GB` or plain bytes.
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    match text.trim().parse() {
-        // The library saturates.
-        Ok(ByteSize(bytes)) if bytes < u64::MAX || text.parse() == Ok(bytes) => Ok(bytes),
+    let text = text.trim();
+    let has_unit = text.ends_with(char::is_alphabetic);
+    match text.parse() {
+        // The library saturates, and takes `1.5` for a number of bytes.
+        Ok(ByteSize(bytes)) if has_unit && bytes < u64::MAX || text.parse() == Ok(bytes) => {
+            Ok(bytes)
+        }
         _ => Err("write a size, for example 256MiB, 1.5GB or 4096".into()),
     }
 }
