@@ -1,6 +1,5 @@
 //! Sets properties of a bucket, some of which are history entries of their own.
 
-use bytesize::ByteSize;
 use dynkv_client::proto::{
     BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
     BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketError, BucketOneLife, BucketQuorum,
@@ -8,6 +7,8 @@ use dynkv_client::proto::{
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
+
+use crate::text::parse_bytes;
 
 /// New values for properties of one bucket. Properties that are `None` stay as they are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +60,7 @@ impl BucketSettings {
         if matches!(property, "quota" | "quota_bytes") {
             let quota_bytes = match value.trim() {
                 "none" | "null" => None,
-                size => Some(size.parse::<ByteSize>().map_err(|_| BucketQuota::invalid(value))?.0),
+                size => Some(parse_bytes(size).ok_or_else(|| BucketQuota::invalid(value))?),
             };
             BucketQuota::new(&*self.change.bucket, quota_bytes).check()?;
             self.quota_bytes = Some(quota_bytes);

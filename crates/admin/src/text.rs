@@ -24,6 +24,17 @@ pub fn bytes(count: u64) -> String {
     ByteSize(count).to_string()
 }
 
+/// Reads `256MiB`, `1.5 GB` or a whole number of bytes.
+pub fn parse_bytes(text: &str) -> Option<u64> {
+    let text = text.trim();
+    if !text.ends_with(char::is_alphabetic) {
+        // The library would take `1.5` for one byte.
+        return text.parse().ok();
+    }
+    // The library saturates.
+    text.parse().ok().map(|ByteSize(bytes)| bytes).filter(|bytes| *bytes < u64::MAX)
+}
+
 /// A time in milliseconds since 1970: `2026-01-31T12:00:00Z`.
 pub fn utc(time_ms: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(time_ms.min(TIME_MS_MAX));

@@ -3,8 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use bytesize::ByteSize;
-pub(crate) use dynkv_admin::text::{bytes, count, duration, join, some, ttl, utc};
+pub(crate) use dynkv_admin::text::{bytes, count, duration, join, parse_bytes, some, ttl, utc};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -134,8 +133,8 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Reads bytes per second: `8MiB`, `500kB` or `1000000`, each with or without `/s`.
 pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
-    match text.strip_suffix("/s").unwrap_or(text).parse() {
-        Ok(ByteSize(bytes @ 1024..)) => Ok(bytes),
+    match parse_bytes(text.strip_suffix("/s").unwrap_or(text)) {
+        Some(bytes @ 1024..) => Ok(bytes),
         _ => Err("write bytes per second, at least 1KiB, for example 500kB, 8MiB or 1GiB".into()),
     }
 }

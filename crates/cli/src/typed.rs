@@ -5,7 +5,6 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use bytesize::ByteSize;
 use clap::builder::{PathBufValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, Command};
 use serde::de::Error as _;
@@ -13,15 +12,8 @@ use serde::{Deserialize, Deserializer};
 
 /// Reads `256MiB`, `1.5 GB` or plain bytes.
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    let text = text.trim();
-    let has_unit = text.ends_with(char::is_alphabetic);
-    match text.parse() {
-        // The library saturates, and takes `1.5` for a number of bytes.
-        Ok(ByteSize(bytes)) if has_unit && bytes < u64::MAX || text.parse() == Ok(bytes) => {
-            Ok(bytes)
-        }
-        _ => Err("write a size, for example 256MiB, 1.5GB or 4096".into()),
-    }
+    let advice = || "write a size, for example 256MiB, 1.5GB or 4096".into();
+    dynkv_admin::text::parse_bytes(text).ok_or_else(advice)
 }
 
 /// Reads a size in a file: a number, or text with a unit.

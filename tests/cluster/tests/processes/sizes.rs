@@ -26,7 +26,7 @@ async fn wait_for_size(fleet: &Fleet, expected: Value) {
 #[ignore = "`.ci/run clusters`"]
 async fn quota_stops_an_import_while_a_node_is_down() {
     let mut fleet = Fleet::start();
-    for wrong in ["--quota 0", "--quota much", "quota=99999EiB"] {
+    for wrong in ["--quota 0", "--quota much", "--quota 1.5", "quota=99999EiB"] {
         run(&fleet, &format!("bucket set q {wrong}")).fails(2, "from 1 byte to 1 EiB");
     }
     assert!(run(&fleet, "bucket set q --quota 1KiB").ok().ends_with("\nquota=1KiB\n"));
