@@ -28,11 +28,14 @@ from servers import PATIENCE_S, ROOT, Cluster, Dev, Servers, until
 NODE_MODULES = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tools/node_modules"
 STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 EXPRESS = """
-const { RedisStore } = require("connect-redis");
-const client = require("redis").createClient({ url: process.env.REDIS_URL });
+import { RedisStore } from "connect-redis";
+import express from "express";
+import session from "express-session";
+import { createClient } from "redis";
+const client = createClient({ url: process.env.REDIS_URL });
 client.on("error", () => {});
-const app = require("express")();
-app.use(require("express-session")({
+const app = express();
+app.use(session({
   store: new RedisStore({ client }), secret: "test", resave: false, saveUninitialized: false,
 }));
 app.get("/login", (req, res, next) => { req.session.user = "ada"; next(); });
@@ -117,8 +120,8 @@ class Frameworks:
     def express(self, url):
         """Returns a browser, as `django` does."""
         needs(NODE_MODULES / "connect-redis")
-        env = {"REDIS_URL": url, "NODE_EXTRA_CA_CERTS": self.ca, "NODE_PATH": str(NODE_MODULES)}
-        app = self.spawn("node", "-e", EXPRESS, env=os.environ | env, stdout=subprocess.PIPE)
+        env = os.environ | {"REDIS_URL": url, "NODE_EXTRA_CA_CERTS": self.ca}
+        app = self.spawn("node", "-e", EXPRESS, env=env, cwd=NODE_MODULES, stdout=subprocess.PIPE)
         site = f"http://127.0.0.1:{int(app.stdout.readline())}"
         opener = build_opener(HTTPCookieProcessor(), ProxyHandler({}))
         return lambda page: opener.open(site + page, timeout=PATIENCE_S).read().decode()

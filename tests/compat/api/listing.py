@@ -310,6 +310,8 @@ class Crate:
     def type(self, type_: Json) -> str:
         kind, inner = tagged(type_)
         match kind:
+            case "primitive" if inner == "never":
+                return "!"
             case "generic" | "primitive" | "lifetime":
                 return str(inner)
             case "const":
