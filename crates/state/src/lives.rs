@@ -8,6 +8,7 @@ use dynkv_vclock::CausalContext;
 use crate::{Actor, MapLife};
 
 /// The actors whose counters hold [`Lives`]. No node reaches these births, and no change has them.
+const OPTIONAL: Actor = Actor(0, u64::MAX - 5);
 const FLOOR: Actor = Actor(0, u64::MAX - 2);
 const BEGUN: Actor = Actor(0, u64::MAX - 1);
 const ENDED: Actor = Actor(0, u64::MAX);
@@ -25,6 +26,9 @@ pub struct Lives {
     pub ended: u64,
     /// No new life gets a lower number, because lower ones may have been ended and forgotten.
     pub floor: u64,
+    /// Whether a request has asked for these lives, and not the bucket. The values of other
+    /// requests then have no life, and no delete wins over them.
+    pub is_optional: bool,
 }
 
 impl Lives {
@@ -37,6 +41,7 @@ impl Lives {
                 BEGUN => lives.begun = counter,
                 ENDED => lives.ended = counter,
                 FLOOR => lives.floor = counter,
+                OPTIONAL => lives.is_optional = true,
                 _ => {}
             }
         }
@@ -45,7 +50,17 @@ impl Lives {
 
     /// Whether the counter of `actor` is a number of a life, and counts no versions.
     pub fn is_entry(actor: &Actor) -> bool {
-        [FLOOR, BEGUN, ENDED].contains(actor) || MapLife::is_entry(actor)
+        [OPTIONAL, FLOOR, BEGUN, ENDED].contains(actor) || MapLife::is_entry(actor)
+    }
+
+    /// Whether it has no number.
+    pub(crate) fn is_empty(self) -> bool {
+        (self.begun, self.ended, self.floor) == (0, 0, 0)
+    }
+
+    /// Whether a delete has won over the values of this life. A value without a life has 0.
+    pub(crate) fn has_ended(self, life: u64) -> bool {
+        life < self.ended && !(life == 0 && self.is_optional)
     }
 
     /// The life of a value that is written with this knowledge: the latest one, or the next one if
@@ -66,7 +81,9 @@ impl Lives {
 
     /// Adds these numbers to `context`.
     pub fn add_to(self, context: &mut CausalContext<Actor>) {
-        let entries = [(FLOOR, self.floor), (BEGUN, self.begun), (ENDED, self.ended)];
+        let Lives { begun, ended, floor, is_optional } = self;
+        let entries =
+            [(OPTIONAL, is_optional.into()), (FLOOR, floor), (BEGUN, begun), (ENDED, ended)];
         context.merge(&CausalContext::from_parts(entries, []));
     }
 }

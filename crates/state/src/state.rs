@@ -272,10 +272,10 @@ impl State {
 
     /// Removes the values over which a delete has won. Their dots stay in the context.
     fn drop_ended_lives(&mut self) {
-        let ended = Lives::of(self.context()).ended;
-        if ended > 0 {
+        let lives = Lives::of(self.context());
+        if lives.ended > 0 {
             self.siblings.retain(|dot, version| match version.content(dot) {
-                Content::Value | Content::Hollow(None) => version.life() >= ended,
+                Content::Value | Content::Hollow(None) => !lives.has_ended(version.life()),
                 _ => true,
             });
         }

@@ -205,7 +205,7 @@ impl Version {
         };
     }
 
-    /// The life to which the value belongs; 0 if its bucket had no `delete_wins` yet.
+    /// The life to which the value belongs; 0 if neither its bucket nor its put asked for one.
     pub fn life(&self) -> u64 {
         self.meta.get(LIFE).and_then(|life| life.parse().ok()).unwrap_or(0)
     }

@@ -126,7 +126,7 @@ pub(super) fn apply(
         state.drop_expired(now_ms);
     }
     let covered = covered(&state, change, facts).into_owned();
-    let mut covered = lives::after_change(&state, covered, facts);
+    let mut covered = lives::without_life(&state, covered, facts);
     state.map_life().replace_in(&mut covered);
     let expires_ms = if state.map_life().is_open() {
         // New elements share the expiry of the others, however near it is.
@@ -223,10 +223,7 @@ pub(super) fn restore(
     writer: &mut dyn Writer,
 ) -> Result<Applied, Refusal> {
     let is_known = knows(&state, id, versions.siblings().len());
-    let versions = match facts.delete_wins || facts.has_lives {
-        true => lives::with_life(versions.clone(), id),
-        false => versions.clone(),
-    };
+    let versions = lives::of_restore(&state, versions.clone(), id, facts);
     let ended = MapLife::of(versions.context()).next();
     state.learn(MapLife { ended, ..MapLife::default() });
     let is_new_map = !is_known && versions.elements().next().is_some();

@@ -39,6 +39,9 @@ pub struct Facts {
     pub delete_wins: bool,
     /// Whether `delete_wins` was set at an earlier time.
     pub has_lives: bool,
+    /// Whether the lives of the key are [optional](crate::Lives::is_optional), even if it does not
+    /// say so yet. All replicas must understand that.
+    pub life_is_optional: bool,
     /// Whether a map that begins has one expiry, and is ended by a delete: see
     /// [`MapLife`](crate::MapLife).
     pub one_life: bool,
@@ -77,6 +80,7 @@ impl Facts {
             map_bytes_max: usize::MAX,
             delete_wins: false,
             has_lives: false,
+            life_is_optional: false,
             one_life: false,
             is_default: false,
             joining: None,
@@ -88,6 +92,16 @@ impl Facts {
             earlier_attempt: None,
             renews: false,
             exceeds_quota: false,
+        }
+    }
+
+    /// Gives a put or delete the rules of `delete_wins`, unless the last write wins. Such a delete
+    /// wins only over values that have asked for a life, too.
+    pub fn ask_for_life(&mut self) {
+        if self.conflict == Conflict::Siblings {
+            self.life_is_optional |= !self.delete_wins;
+            self.delete_wins = true;
+            self.has_lives = true;
         }
     }
 

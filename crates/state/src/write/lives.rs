@@ -1,9 +1,10 @@
-//! Gives a write its life, in buckets where a delete wins
+//! Gives a write its life, if its bucket or its request lets a delete win
 //! (`docs/internals/protocols/delete-wins.md`).
 //!
 //! Invariant: a delete ends only the lives that it has read, and a value of an ended life never
 //! returns, also after garbage collection has forgotten the delete. A life that begins after a
-//! collection has a higher number than all forgotten lives.
+//! collection has a higher number than all forgotten lives. The end of an optional life never
+//! travels without the entry that spares the values without a life.
 
 use dynkv_vclock::{CausalContext, Dot, Siblings};
 
@@ -24,15 +25,17 @@ pub(super) fn after_write(
     if !facts.counts_lives() && known == Lives::default() && lives == known {
         return lives;
     }
-    let has_read_version = writers(read).next().is_some();
-    if !has_read_version && lives == Lives::default() {
+    lives.is_optional = is_optional(state, read, facts);
+    // No delete wins over a value without an optional life, so its successor needs a life.
+    let is_first = writers(read).next().is_none() || lives.is_optional && !put.version.tombstone;
+    if is_first && lives.is_empty() {
         lives.begun = facts.floor_ms.max(1);
         // A life that is numbered by the time survives earlier deletes that this node has missed.
         if put.is_blind && !put.version.tombstone {
             lives.begun = lives.begun.max(known.present()).max(facts.now_ms());
         }
     } else if put.version.tombstone {
-        if facts.delete_wins {
+        if facts.delete_wins || lives.is_optional {
             // From the request alone, so that a delayed attempt cannot end the next life.
             lives.ended = lives.next();
         }
@@ -45,8 +48,7 @@ pub(super) fn after_write(
 
 /// The least number of a new life. A state without lives may be what a collection has left.
 fn floor(known: Lives, facts: &Facts) -> u64 {
-    let may_be_collected = known == Lives::default() && facts.counts_lives();
-    if may_be_collected { facts.floor_ms.max(1) } else { known.floor }
+    if known.is_empty() { facts.floor_ms.max(1) } else { known.floor }
 }
 
 /// Whether the put would begin its life at the floor only because this replica lacks the key.
@@ -55,17 +57,27 @@ pub(super) fn may_miss_logout(state: &State, put: &Put, facts: &Facts) -> bool {
     can_revive(put, facts) && lives.is_between() && lives.present() < floor(known, facts)
 }
 
-/// What a change of a map adds to the context, if it replaces the versions in `covered`. It keeps
-/// no life open: that life may have been ended and forgotten, and the next login would continue it.
-pub(super) fn after_change(
+/// Whether only other requests ask for the lives of this key, so that this one's value has none.
+pub(super) fn stays_outside(state: &State, read: &CausalContext<Actor>, facts: &Facts) -> bool {
+    !facts.delete_wins && is_optional(state, read, facts)
+}
+
+fn is_optional(state: &State, read: &CausalContext<Actor>, facts: &Facts) -> bool {
+    facts.life_is_optional || Lives::of(state.context()).is_optional || Lives::of(read).is_optional
+}
+
+/// What a write adds to the context, if it replaces the versions in `covered` and gives no value a
+/// life. It keeps no life open: that life may have been ended and forgotten, and the next login
+/// would continue it.
+pub(super) fn without_life(
     state: &State,
     covered: CausalContext<Actor>,
     facts: &Facts,
 ) -> CausalContext<Actor> {
-    if !facts.counts_lives() {
+    let read = Lives { is_optional: is_optional(state, &covered, facts), ..Lives::of(&covered) };
+    if !facts.counts_lives() && !read.is_optional {
         return covered;
     }
-    let read = Lives::of(&covered);
     let floor = floor(Lives::of(state.context()), facts).max(read.present());
     let vector = covered.vector().filter(|(actor, _)| !Lives::is_entry(actor));
     let mut context = CausalContext::from_parts(vector.map(|(it, n)| (*it, n)), isolated(&covered));
@@ -76,9 +88,10 @@ pub(super) fn after_change(
 /// What the retry of the write `dot` adds to its writer's context: the life of its value, or the
 /// end of a life. A retry begins and ends none, although it may carry the context of a later read.
 pub(super) fn after_retry(state: &State, dot: &Dot<Actor>, is_delete: bool) -> Lives {
-    let mut lives = Lives::default();
+    let known = Lives::of(state.context());
+    let mut lives = Lives { is_optional: known.is_optional, ..Lives::default() };
     match is_delete {
-        true => lives.ended = Lives::of(state.context()).ended,
+        true => lives.ended = known.ended,
         false => lives.begun = state.siblings().get(dot).map_or(0, Version::life),
     }
     lives
@@ -88,7 +101,7 @@ pub(super) fn after_retry(state: &State, dot: &Dot<Actor>, is_delete: bool) -> L
 pub(super) fn is_unnamed(state: &State, put: &Put, facts: &Facts) -> bool {
     can_revive(put, facts)
         && Lives::of(state.context()).ended > 0
-        && Lives::of(&put.seen) == Lives::default()
+        && Lives::of(&put.seen).is_empty()
         && writers(&put.seen).next().is_some()
 }
 
@@ -121,14 +134,19 @@ fn can_revive(put: &Put, facts: &Facts) -> bool {
     facts.delete_wins && !put.version.tombstone && put.if_tag.is_none()
 }
 
-/// Begins a life for the restored values. The time of the id is not below the floor.
-pub(super) fn with_life(state: State, id: ChangeId) -> State {
-    let (mut context, mut versions) = Siblings::from(state).into_parts();
-    let mut lives = Lives::of(&context);
-    lives.begun = lives.present().max(id.time_ms());
-    lives.add_to(&mut context);
-    let values = versions.iter_mut().filter(|(dot, it)| it.content(dot) == Content::Value);
-    values.for_each(|(_, version)| version.set_life(lives.begun));
+/// Begins a life for the `restored` values, if the bucket has lives. The time of the id is not
+/// below the floor.
+pub(super) fn of_restore(state: &State, restored: State, id: ChangeId, facts: &Facts) -> State {
+    let (mut context, mut versions) = Siblings::from(restored).into_parts();
+    if facts.counts_lives() && !stays_outside(state, &context, facts) {
+        let mut lives = Lives::of(&context);
+        lives.begun = lives.present().max(id.time_ms());
+        lives.add_to(&mut context);
+        let values = versions.iter_mut().filter(|(dot, it)| it.content(dot) == Content::Value);
+        values.for_each(|(_, version)| version.set_life(lives.begun));
+    } else {
+        context = without_life(state, context, facts);
+    }
     Siblings::from_parts(context, versions).into()
 }
 

@@ -108,7 +108,9 @@ pub(super) fn apply(
         version.set_expires_ms(expiries.fold(version.expires_ms(), Option::max));
     }
     let lives = lives::after_write(&state, &covered, put, facts);
-    if lives != Lives::default() && !takes_map(&state, put) {
+    if !version.tombstone && lives::stays_outside(&state, &covered, facts) {
+        covered = Cow::Owned(lives::without_life(&state, covered.into_owned(), facts));
+    } else if lives != Lives::default() && !takes_map(&state, put) {
         lives.add_to(covered.to_mut());
         version.set_life(if version.tombstone { 0 } else { lives.begun });
     }

@@ -10,6 +10,8 @@ pub(crate) enum Bucket {
     Siblings,
     Lww,
     DeleteWins,
+    /// A bucket with siblings, in which the puts and deletes of some clients ask for a life.
+    Shared,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +72,9 @@ pub(crate) struct Write {
     pub(crate) item: usize,
     pub(crate) kind: Kind,
     pub(crate) ttl: Ttl,
-    /// Whether it is a put whose client has read a value.
+    /// Whether its bucket or its client lets a delete win.
+    pub(crate) has_life: bool,
+    /// Whether it is a put with a life whose client has read a value with a life.
     pub(crate) is_edit: bool,
     pub(crate) is_blind: bool,
     pub(crate) is_conditional: bool,

@@ -34,6 +34,19 @@ fn logout_ends_both_copies_of_a_second_login() {
 }
 
 #[test]
+fn logout_spares_an_edit_without_a_life_after_the_bucket_has_lost_its_property() {
+    let mut one = State::default();
+    write(&mut one, 1, put);
+    let (mut other, mut former) = (one.clone(), facts(100));
+    (former.delete_wins, former.has_lives, former.life_is_optional) = (false, true, true);
+    other.write(&put(2, &one), &former, Actor(2, 0)).unwrap();
+    former.ask_for_life();
+    one.write(&delete(3, &one), &former, Actor(1, 0)).unwrap();
+    one.merge(other, Conflict::Siblings);
+    assert!(one.find_put(PutId(2)).is_some());
+}
+
+#[test]
 fn replica_with_an_earlier_session_takes_an_edit_by_itself() {
     let mut state = State::default();
     write(&mut state, 1, put);

@@ -25,7 +25,7 @@ use world::{
     World,
 };
 
-const BUCKETS: &[Bucket] = &[Bucket::Siblings, Bucket::Lww, Bucket::DeleteWins];
+const BUCKETS: &[Bucket] = &[Bucket::Siblings, Bucket::Lww, Bucket::DeleteWins, Bucket::Shared];
 
 const OF_VALUES: &[Step] = &[
     Send(Put, Unset, Plain),
@@ -63,6 +63,7 @@ const OF_BOTH: &[Step] = &[
     Collect,
     Wait,
     SwitchNetwork,
+    SwitchClient,
 ];
 
 const UP: Step = Send(Add("x", 1), Unset, WithoutId);
@@ -79,7 +80,8 @@ fn explore(world: &World, replicas: usize, history: &mut Vec<(usize, Step)>, len
     let used = history.iter().map(|(at, _)| at + 1).max().unwrap_or(0);
     let mut count = 0;
     for &step in OF_VALUES.iter().chain(OF_MAPS).chain(OF_BOTH) {
-        for at in 0..if matches!(step, Wait | SwitchNetwork) { 1 } else { replicas.min(used + 1) } {
+        let is_global = matches!(step, Wait | SwitchNetwork | SwitchClient);
+        for at in 0..if is_global { 1 } else { replicas.min(used + 1) } {
             let mut next = world.clone();
             history.push((at, step));
             let has_effect = catch_unwind(AssertUnwindSafe(|| next.take(at, step)));
@@ -115,6 +117,7 @@ fn random_histories(cases: u32) {
     let history = prop_oneof![
         history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Pull(1), Repeat(2), Repeat(3)]]),
         history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Wait, SwitchNetwork, CLEAR], OF_VALUES]),
+        history(&[&[LOGIN, LOGOUT, Collect, ReadEarly, Pull(1), Repeat(2), SwitchClient]]),
         history(&[OF_BOTH, OF_VALUES]),
         history(&[OF_BOTH, OF_MAPS]),
         history(&[OF_JOINS, &[RESET, Send(Add("y", 1), Unset, WithoutId)]]),
@@ -252,6 +255,27 @@ fn login_survives_a_collected_logout() {
     ] {
         run_at_one(Bucket::DeleteWins, history);
     }
+}
+
+#[test]
+fn logout_spares_the_values_that_have_asked_for_no_life() {
+    let session = [(0, LOGIN), (1, Pull(1)), (0, LOGOUT), (1, SwitchClient)];
+    // The other replica has missed the logout, or the removal of its tombstone.
+    for missed in [&[][..], &[(1, Collect)]] {
+        run(Bucket::Shared, 2, &[&session, missed, &[(1, LOGIN), (0, Pull(1))]].concat());
+    }
+}
+
+#[test]
+fn logout_ends_the_successor_of_a_value_without_a_life() {
+    let session = [(0, SwitchClient), (0, LOGIN), (0, SwitchClient), (0, LOGIN), (1, Pull(1))];
+    run(Bucket::Shared, 2, &[&session[..], &[(0, LOGOUT), (1, LOGIN)]].concat());
+}
+
+#[test]
+fn late_put_without_a_life_reopens_none() {
+    let forgotten = [LOGIN, ReadEarly, SwitchClient, LOGIN, SwitchClient, LOGOUT, Collect];
+    run_at_one(Bucket::Shared, &[&forgotten[..], &[Repeat(1), LOGIN]].concat());
 }
 
 #[test]

@@ -86,8 +86,7 @@ fn removes(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
         .filter(|it| !it.is_edit && (item.past.has(it) || it.adds() && is_before(it.item)));
     match by.kind {
         Delete
-            if bucket == Bucket::DeleteWins
-                && item.is_edit
+            if item.is_edit
                 && (by.found.collected_at == 0 || !by.read.answer.is_empty())
                 && logins.all(|it| by.read.heard.has(it)) =>
         {
@@ -123,7 +122,7 @@ fn may_remove(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
         attempts.any(|it| item.read.heard.has(it)) || item.is_blind && by.item < item.item;
     let wins = match (bucket, by.kind) {
         (Bucket::Lww, Put | Delete | Restore) => is_later,
-        (Bucket::DeleteWins, Delete) => !is_login_after,
+        (_, Delete) => item.has_life && !is_login_after,
         _ => false,
     };
     has_expired
@@ -138,7 +137,7 @@ fn may_remove(bucket: Bucket, all: &[Write], by: &Write, item: &Write) -> bool {
 }
 
 /// Checks whether a write `asks` other replicas, after what it has found at its own.
-pub(crate) fn check_asking(bucket: Bucket, all: &[Write], write: &Write, asks: bool) {
+pub(crate) fn check_asking(all: &[Write], write: &Write, asks: bool) {
     let Write { found, read, .. } = write;
     let must = write.is_conditional
         || !matches!(write.kind, Put | Restore) && write.expiry().is_some()
@@ -147,9 +146,11 @@ pub(crate) fn check_asking(bucket: Bucket, all: &[Write], write: &Write, asks: b
     // Another replica may have prolonged what expires here.
     let expiry = heard().filter_map(Write::expiry).min();
     let may_be_behind = read.heard.0 & !found.heard.0 != 0 || found.collected_at > 0;
+    // A value without a life raises the floor of the next one.
+    let has_missed_floor = heard().any(|it| it.adds() && !it.has_life && !read.heard.has(it));
     let may = match write.kind {
         Put if matches!(write.ttl, Ttl::Keep(_)) => true,
-        Put if bucket == Bucket::DeleteWins && may_be_behind => true,
+        Put if write.has_life && (may_be_behind || has_missed_floor) => true,
         Put | Delete => expiry.is_some_and(|ms| ms <= found.time),
         Assign(_) | Remove(_) => expiry.is_some() || found.answer.is_empty() || may_be_behind,
         Add(..) | Clear => expiry.is_some() || found.answer.is_empty(),
@@ -187,9 +188,14 @@ pub(crate) fn check_refusal(bucket: Bucket, all: &[Write], write: &Write, refusa
         Refusal::Joined => may_miss_sum(all, write),
         Refusal::Condition => write.is_conditional && may_differ,
         Refusal::Forgotten => {
-            bucket == Bucket::DeleteWins
+            // A put that has read no life cannot tell which of them it would continue.
+            let is_missed =
+                |it: &Write| it.kind == Delete && found.heard.has(it) && !read.heard.has(it);
+            let is_unnamed =
+                bucket == Bucket::Shared && !write.is_edit && all.iter().any(is_missed);
+            write.has_life
                 && may_differ
-                && (is_collected || all.iter().any(|it| !it.has_id))
+                && (is_collected || is_unnamed || all.iter().any(|it| !it.has_id))
         }
         _ => false,
     };

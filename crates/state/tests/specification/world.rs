@@ -50,6 +50,8 @@ pub(crate) enum Step {
     Wait,
     /// Writes become able or unable to read other replicas.
     SwitchNetwork,
+    /// In a shared bucket, the next clients begin or cease to ask for a life.
+    SwitchClient,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -84,6 +86,7 @@ pub(crate) struct World {
     /// The items that were repeated before the last collection.
     unmarked: Writes,
     is_connected: bool,
+    asks_for_life: bool,
     now_ms: u64,
 }
 
@@ -141,6 +144,7 @@ impl World {
             negative: Writes(0),
             unmarked: Writes(0),
             is_connected: false,
+            asks_for_life: bucket == Bucket::Shared,
             now_ms: PERIOD_MS,
         }
     }
@@ -173,6 +177,10 @@ impl World {
             Step::JoinAll => self.join_all(),
             Step::Wait => self.now_ms = self.now_ms.next_multiple_of(PERIOD_MS),
             Step::SwitchNetwork => self.is_connected ^= true,
+            Step::SwitchClient => {
+                self.asks_for_life ^= self.bucket == Bucket::Shared;
+                return self.bucket == Bucket::Shared;
+            }
         }
         let has_changed = before.0 != self.replicas || before.1 != self.facts.floor_ms;
         if has_changed {
@@ -278,12 +286,16 @@ impl World {
         }
         let (number, (past, found, left)) = (self.writes.len(), Default::default());
         let (is_blind, is_conditional) = (how == How::Blind, how == How::Conditional);
+        let has_life = self.bucket == Bucket::DeleteWins
+            || self.asks_for_life && matches!(kind, Kind::Put | Kind::Delete);
+        let is_of_life = |n: &usize| self.writes[*n].field().is_none() && self.writes[*n].has_life;
         let write = Write {
             number,
             item: number,
             kind,
             ttl,
-            is_edit: kind == Kind::Put && shows_value,
+            has_life,
+            is_edit: kind == Kind::Put && has_life && read.answer.keys().any(is_of_life),
             is_blind,
             is_conditional,
             has_id: how != How::WithoutId,
@@ -318,10 +330,13 @@ impl World {
         let mut facts = self.facts;
         facts.now = Facts::at(self.now_ms).now;
         facts.earlier_attempt = sent.dot;
+        if write.has_life {
+            facts.ask_for_life();
+        }
         let asks =
             matches!(self.replicas[at].state.decide(&operation, &facts), Decision::ReadFirst(_));
         (write.number, write.found) = (self.writes.len(), self.read(at).0);
-        check_asking(self.bucket, &self.writes, &write, asks);
+        check_asking(&self.writes, &write, asks);
         if asks {
             facts.merged = if self.is_connected { Merged::Majority } else { Merged::Minority };
         }
@@ -375,6 +390,10 @@ impl World {
 /// own, also at a replica that has nothing else.
 fn check_answer(bucket: Bucket, state: &State, operation: &Operation, receipt: &Receipt) {
     let Operation::Put(put) = operation else { return };
+    for lives in [state.context(), &receipt.context].map(Lives::of) {
+        let is_optional = bucket == Bucket::Shared && lives != Lives::default();
+        assert_eq!(lives.is_optional, is_optional, "lives have the wrong kind");
+    }
     let next_put = |mut state: State| {
         let next = Version::new(PutId(0), "0");
         state.put(Actor(9, 0), &receipt.context, next, Conflict::Siblings).unwrap();
