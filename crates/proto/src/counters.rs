@@ -34,6 +34,8 @@ message! {
         /// The time of the cluster before which the client neither repeats this attempt nor gives
         /// it up.
         late_from_ms: Option<u64> = None,
+        /// Whether the change follows the rules of `one_life`, whatever its bucket says.
+        has_life: bool = false,
     }
 }
 
@@ -51,6 +53,7 @@ impl EditMap {
             is_rewrite: false,
             unread: None,
             late_from_ms: None,
+            has_life: false,
         }
     }
 }

@@ -18,6 +18,16 @@ message! {
         times: Option<AttemptTimes> = None,
         /// Whether a conditional delete of a map with one life leaves that life open.
         is_take: bool = false,
+        /// Whether the write follows the rules of `delete_wins`, whatever its bucket says.
+        has_life: bool = false,
+    }
+}
+
+impl PutWith {
+    /// Creates the request that means the same as `put`.
+    pub fn new(put: Put) -> PutWith {
+        let lifetime = Lifetime::OfBucket;
+        PutWith { put, lifetime, if_tag: None, times: None, is_take: false, has_life: false }
     }
 }
 

@@ -55,8 +55,8 @@ impl Level {
     /// The level that every cluster must have enabled. No code asks for this level or a lower one.
     pub const FLOOR: Level = Level(11);
 
-    /// From this level on, a repeated put stores a mark, and the defaults of `r` and `w` are
-    /// majorities.
+    /// From this level on, a repeated put stores a mark, a write may ask for a life, and the
+    /// defaults of `r` and `w` are majorities.
     pub const SAFETY: Level = Level(12);
 
     /// The highest level that this version knows.

@@ -57,6 +57,7 @@ pub struct Get {
     purpose: Option<ReadPurpose>,
     is_for_write: bool,
     needs_whole_r: bool,
+    has_life: bool,
     is_at_leader: bool,
 }
 
@@ -77,6 +78,7 @@ impl Get {
             purpose: None,
             is_for_write: false,
             needs_whole_r: false,
+            has_life: false,
             is_at_leader: false,
         }
     }
@@ -185,6 +187,13 @@ impl Get {
         self
     }
 
+    /// For the Redis port: says that the [write](Get::for_write) asks for a life.
+    #[doc(hidden)]
+    pub fn with_life(mut self, has_life: bool) -> Get {
+        self.has_life = has_life;
+        self
+    }
+
     /// The number of replicas to fall back on, if it is below the bucket's `r`.
     fn smaller_r(&self) -> Option<u8> {
         if !self.is_for_write || self.r.is_some() || self.needs_whole_r {
@@ -203,7 +212,8 @@ impl Get {
         }
         let view = self.inner.view();
         let buckets = view.buckets();
-        let drops_late = buckets.delete_wins(&self.bucket) || buckets.one_life(&self.bucket);
+        let drops_late =
+            self.has_life || buckets.delete_wins(&self.bucket) || buckets.one_life(&self.bucket);
         let quorum = self.inner.quorum.unwrap_or_else(|| buckets.quorum(&self.bucket));
         let bucket = buckets.get(&self.bucket);
         let may_miss = view.membership().replicas().saturating_sub(bucket.w);
@@ -411,8 +421,8 @@ pub struct Fetched {
     /// collection after the bucket's `grace_ms`. An `lww` bucket keeps only the later of the two,
     /// and never reports it.
     pub concurrent_delete: bool,
-    /// In a bucket with `one_life`, whether the key is a map whose lifetime a caller has set or
-    /// removed. The bucket's `ttl` then leaves it alone.
+    /// Whether the key is a map with [one life](Fetched::has_one_life) whose lifetime a caller has
+    /// set or removed. The bucket's `ttl` then leaves it alone.
     pub has_own_lifetime: bool,
 }
 
@@ -470,7 +480,9 @@ impl Fetched {
 
     /// Whether a delete of the key would end a life, even if the key is absent.
     pub(crate) fn needs_delete(&self, buckets: &Buckets, bucket: &str) -> bool {
-        buckets.delete_wins(bucket) && self.has_open_life() || self.has_open_map()
+        let token = ContextToken::decode(self.context.as_bytes());
+        let is_optional = token.is_ok_and(|token| Lives::of(&token.context).is_optional);
+        (is_optional || buckets.delete_wins(bucket)) && self.has_open_life() || self.has_open_map()
     }
 }
 

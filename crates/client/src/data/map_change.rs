@@ -69,6 +69,7 @@ pub struct ChangeMap {
     expected_tag: Option<Digest>,
     is_ordered: bool,
     is_rewrite: bool,
+    has_life: bool,
     /// The rule of the first attempt, and the moment from which that attempt is late.
     unread: Option<(Unread, Instant)>,
     retry: bool,
@@ -100,6 +101,7 @@ impl ChangeMap {
             expected_tag: None,
             is_ordered: false,
             is_rewrite: false,
+            has_life: false,
             unread: None,
             retry: false,
             r: None,
@@ -211,6 +213,13 @@ impl ChangeMap {
     /// [its own lifetime](crate::Fetched::has_own_lifetime).
     pub fn as_default(mut self) -> ChangeMap {
         self.is_default = true;
+        self
+    }
+
+    /// For the Redis port: follows the rules of `one_life` in any bucket.
+    #[doc(hidden)]
+    pub fn with_life(mut self, has_life: bool) -> ChangeMap {
+        self.has_life = has_life;
         self
     }
 
@@ -495,6 +504,7 @@ impl ChangeMap {
         message.expected_tag = self.expected_tag;
         message.is_ordered = self.is_ordered;
         message.is_rewrite = self.is_rewrite;
+        message.has_life = self.has_life;
         if let Some((replaced, values)) = &self.restored {
             message.change.covered = replaced.to_wire().into();
             body = Restore::body(id, &std::mem::take(&mut message.change.elements), values);

@@ -43,6 +43,7 @@ pub(crate) struct Write {
     is_at_leader: bool,
     may_drop_tag: bool,
     is_take: bool,
+    has_life: bool,
     lifetime: Lifetime,
     pub(crate) if_tag: Option<Digest>,
     pub(crate) times: Option<AttemptTimes>,
@@ -69,6 +70,7 @@ impl Write {
             is_at_leader: false,
             may_drop_tag: false,
             is_take: false,
+            has_life: false,
             lifetime: Lifetime::OfBucket,
             if_tag: None,
             times: None,
@@ -106,13 +108,14 @@ impl Write {
         let deadline = deadline(&inner, self.timeout);
         inner.ensure_founded(deadline).await.map_err(failed)?;
         let (lifetime, if_tag) = (self.lifetime, self.if_tag);
-        let is_plain = lifetime == Lifetime::OfBucket && if_tag.is_none();
+        let is_plain = lifetime == Lifetime::OfBucket && if_tag.is_none() && !self.has_life;
         lifetime.check().map_err(|error| Error::refused(FailureCode::Invalid, error))?;
         let view = inner.view();
         let partition = position.partition(view.ring().partitions());
         // The coordinator gives such a write a timestamp or a life, or finds the key absent again.
         let depends_on_arrival = view.buckets().get(&bucket).conflict == Conflict::Lww
             || view.buckets().has_lives(&bucket)
+            || self.has_life
             || if_tag == Some(Digest::default());
         if depends_on_arrival {
             inner.learn_time().await;
@@ -175,8 +178,8 @@ impl Write {
                 return Attempt { frame: Frame::new(&message, value.clone()), early_until };
             }
             let if_tag = if_tag.filter(|_| !(self.may_drop_tag && attempts.has_missed_quorum()));
-            let is_take = self.is_take;
-            let request = PutWith { put: message.clone(), lifetime, if_tag, times, is_take };
+            let (put, is_take, has_life) = (message.clone(), self.is_take, self.has_life);
+            let request = PutWith { put, lifetime, if_tag, times, is_take, has_life };
             Attempt { frame: Frame::new(&request, value.clone()), early_until }
         };
         // The nodes name the put id in their logs, too.
@@ -257,6 +260,13 @@ macro_rules! write_settings {
             #[doc(hidden)]
             pub fn may_drop_tag(mut self, may: bool) -> $type {
                 self.0.may_drop_tag = may;
+                self
+            }
+
+            /// For the Redis port: follows the rules of `delete_wins` in any bucket.
+            #[doc(hidden)]
+            pub fn with_life(mut self, has_life: bool) -> $type {
+                self.0.has_life = has_life;
                 self
             }
 

@@ -7,8 +7,7 @@ use std::sync::{
 
 use bytes::Bytes;
 use dynkv_proto::{
-    ChangeMap, EditMap, Failure, Get, Lifetime, List, ListAll, Put, PutWith, Request, Restore,
-    Touch,
+    ChangeMap, EditMap, Failure, Get, List, ListAll, Put, PutWith, Request, Restore, Touch,
 };
 use tracing::{Span, debug_span};
 
@@ -58,9 +57,7 @@ impl Writes for Put {
         debug_span!("put", put_id = %self.put_id)
     }
     fn check(self, core: &Core, context: &mut Context, body: Bytes) -> Result<Write, Failure> {
-        let lifetime = Lifetime::OfBucket;
-        let request = PutWith { put: self, lifetime, if_tag: None, times: None, is_take: false };
-        put::put(core, context, request, body)
+        put::put(core, context, PutWith::new(self), body)
     }
 }
 

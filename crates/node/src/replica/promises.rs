@@ -10,7 +10,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dynkv_proto::{Actor, Ballot, Digest, PutId, State};
+use dynkv_proto::{Actor, Ballot, Digest, Lives, PutId, State};
 use dynkv_ring::Position;
 use dynkv_vclock::CausalContext;
 use parking_lot::Mutex;
@@ -159,6 +159,7 @@ impl Promises {
         let versions = state.siblings().values().filter(|version| !version.is_setting());
         let mut ids = versions.map(|version| version.put_id);
         let first = ids.next()?;
+        let discards = discards || Lives::of(state.context()).is_optional;
         let is_as_written =
             || self.with(position, |key| key.written) == State::digest(encoded).ok();
         (ids.all(|id| id == first) && (!discards || is_as_written())).then_some(first)

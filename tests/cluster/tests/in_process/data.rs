@@ -120,7 +120,7 @@ async fn one_of_racing_writers_wins() {
             let if_tag = Some(Default::default());
             let lifetime = Lifetime::OfBucket;
             let request =
-                dynkv_proto::PutWith { put, lifetime, if_tag, times: None, is_take: false };
+                dynkv_proto::PutWith { lifetime, if_tag, ..dynkv_proto::PutWith::new(put) };
             peer.ask(&request, Bytes::from_static(b"v")).await
         });
         let refusals: Vec<_> = join_all(writes).await.into_iter().filter_map(Result::err).collect();

@@ -106,13 +106,7 @@ fn request(kind: u16) -> Frame {
             frame(request)
         }
         kinds::PUT => frame(put(BUCKET, "k", 1, b"")),
-        kinds::PUT_WITH => frame(PutWith {
-            put: put(BUCKET, "k", 2, b""),
-            lifetime: Lifetime::OfBucket,
-            if_tag: None,
-            times: None,
-            is_take: false,
-        }),
+        kinds::PUT_WITH => frame(PutWith::new(put(BUCKET, "k", 2, b""))),
         kinds::EDIT_MAP => frame(EditMap::new(change)),
         kinds::TOUCH => frame(Touch {
             get: get(BUCKET, "k"),

@@ -436,15 +436,18 @@ fn messages_keep_their_numbers_and_bytes() {
     let source = &mut Source::default();
     let mut edit = EditMap::new(Sample::sample(source));
     (edit.lifetime, edit.is_window) = (Lifetime::ForMs(1), true);
-    without(&mut pins, "EditMap", &edit, &[FALSE, NULL, FALSE, FALSE, NULL, NULL]);
+    let later = [FALSE, NULL, FALSE, FALSE, NULL, NULL, FALSE];
+    without(&mut pins, "EditMap", &edit, &later);
     edit.is_default = true;
-    without(&mut pins, "EditMap with a default lifetime", &edit, &[NULL, FALSE, FALSE, NULL, NULL]);
+    without(&mut pins, "EditMap with a default lifetime", &edit, &later[1..]);
     edit.expected_tag = Some(Digest(2));
-    without(&mut pins, "EditMap with a tag", &edit, &[FALSE, FALSE, NULL, NULL]);
+    without(&mut pins, "EditMap with a tag", &edit, &later[2..]);
     edit.is_ordered = true;
-    without(&mut pins, "EditMap in order", &edit, &[NULL, NULL]);
+    without(&mut pins, "EditMap in order", &edit, &later[4..]);
     (edit.unread, edit.late_from_ms) = (Some(Unread::Replace), Some(3));
-    message(&mut pins, "EditMap with a moment", edit);
+    without_flag(&mut pins, "EditMap with a moment", &edit);
+    edit.has_life = true;
+    message(&mut pins, "EditMap with a life", edit);
     part(&mut pins, "unread", [Unread::Refuse, Unread::Replace, Unread::Keep]);
     part(&mut pins, "deliveries", [Delivery::WithId, Delivery::WithIdUnlessBusy, Delivery::Once]);
     let quantities = vec![("f".into(), Some(-1))];
@@ -524,9 +527,11 @@ fn messages_keep_their_numbers_and_bytes() {
         if_tag: Sample::sample(full),
         times: Some(times),
         is_take: false,
+        has_life: false,
     };
-    without_flag(&mut pins, "PutWith", &put);
-    message(&mut pins, "PutWith that takes", PutWith { is_take: true, ..put });
+    without(&mut pins, "PutWith", &put, &[FALSE, FALSE]);
+    without_flag(&mut pins, "PutWith that takes", &PutWith { is_take: true, ..put.clone() });
+    message(&mut pins, "PutWith with a life", PutWith { has_life: true, ..put });
     let unpromised = ReplicaPut { is_unpromised: true, ..replica_put(full) };
     without(&mut pins, "ReplicaPut without promises", &unpromised, &[NULL]);
     let put = replica_put(&mut Source::default());

@@ -260,7 +260,7 @@ impl Wire {
         };
         let if_tag = Some(Digest::default());
         let lifetime = Lifetime::OfBucket;
-        self.is_done(&PutWith { put, lifetime, if_tag, times: None, is_take: false }).await
+        self.is_done(&PutWith { lifetime, if_tag, ..PutWith::new(put) }).await
     }
 }
 

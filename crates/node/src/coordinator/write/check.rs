@@ -1,7 +1,9 @@
 //! The checks that all kinds of writes share, and their result.
 
 use bytes::Bytes;
-use dynkv_proto::{AttemptTimes, BucketProperties, Failure, FailureCode, KEY_BYTES_MAX, Lifetime};
+use dynkv_proto::{
+    AttemptTimes, BucketProperties, Failure, FailureCode, KEY_BYTES_MAX, Level, Lifetime,
+};
 use dynkv_ring::NodeId;
 use dynkv_state::{Facts, Joining, Operation};
 
@@ -52,6 +54,8 @@ impl Write {
         facts.map_bytes_max = quorum.value_bytes_max as usize;
         facts.delete_wins = view.buckets.delete_wins(&key.bucket);
         facts.has_lives = view.buckets.has_lives(&key.bucket);
+        facts.life_is_optional =
+            facts.has_lives && !facts.delete_wins && view.features.level() >= Level::SAFETY;
         facts.one_life = view.buckets.one_life(&key.bucket);
         facts.joining = Some(Joining::default());
         let new = ToWrite::new(operation, facts);

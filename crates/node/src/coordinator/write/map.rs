@@ -49,6 +49,7 @@ pub(crate) fn change(
     let bytes = request.change.covered.len() + values.map(|value| value.len()).sum::<usize>();
     let mut write = Write::new(context, key, quorum, Operation::Change(change), bytes);
     write.new.facts.is_default = is_default;
+    write.new.facts.one_life |= request.has_life;
     Ok(Write { reply: Reply::Quantities, ..write })
 }
 

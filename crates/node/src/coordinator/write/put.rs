@@ -41,6 +41,9 @@ pub(crate) fn put(
             Some(if is_same_call { Repetition::SameContext } else { Repetition::Resumed });
     }
     let mut write = Write::new(context, key, quorum, Operation::Put(put), bytes);
+    if request.has_life {
+        write.new.facts.ask_for_life();
+    }
     (write.new.attempt, write.new.seen_time) = (attempt, token.time);
     (write.times, write.tried) = (request.times, tried);
     Ok(write)
