@@ -1,6 +1,8 @@
 //! The versions of the export format. An export has the lowest one that can hold its data, so that
 //! older releases read all that they understand, and refuse the rest.
 
+use dynkv_client::proto::Level;
+
 /// Values and their siblings.
 pub(crate) const OF_VALUES: u32 = 1;
 
@@ -10,14 +12,19 @@ pub(crate) const OF_DATA: u32 = 2;
 /// Also maps that expire, and buckets with `delete_wins` or a quota.
 pub(crate) const OF_COUNTERS: u32 = 3;
 
-/// The highest format that a key can need. Later ones depend on the properties of buckets.
-pub(crate) const OF_ANY_KEY: u32 = OF_COUNTERS;
-
 /// Also buckets with a named quorum.
 pub(crate) const OF_QUORUMS: u32 = 4;
 
 /// Also buckets with `one_life`, and which of their maps have their own lifetime.
-pub(crate) const LATEST: u32 = 5;
+pub(crate) const OF_ONE_LIFE: u32 = 5;
+
+/// Also keys with a life that their bucket does not give them.
+pub(crate) const LATEST: u32 = 6;
+
+/// The highest format that a key of a cluster with this level can need.
+pub(crate) fn of_any_key(level: Level) -> u32 {
+    if level >= Level::SAFETY { LATEST } else { OF_COUNTERS }
+}
 
 /// The format for a key. Each of its `versions` says whether it is an element, and if it expires.
 pub(crate) fn of_key(versions: impl Iterator<Item = (bool, bool)>, concurrent_delete: bool) -> u32 {

@@ -69,8 +69,10 @@ pub(crate) struct Entry {
     pub(crate) versions: Vec<Version>,
     /// Whether a delete lies beside them, such as a logout that their writers had not seen.
     pub(crate) concurrent_delete: bool,
-    /// The time of its latest change, if it is an exported map whose lifetime a caller had set, in
-    /// a bucket with `one_life`. 0 if the export does not name that time.
+    /// Whether the key has a life in any bucket, because the Redis port has written it.
+    pub(crate) has_life: bool,
+    /// The time of its latest change, if it is an exported map with one life whose lifetime a
+    /// caller had set. 0 if the export does not name that time.
     pub(crate) own_lifetime_ms: Option<u64>,
 }
 

@@ -150,6 +150,8 @@ struct Line {
     #[serde(default)]
     concurrent_delete: bool,
     #[serde(default)]
+    has_life: bool,
+    #[serde(default)]
     own_lifetime: bool,
     changed_ms: Option<Number>,
     // `dyn get --json` prints these as well. They describe the read.
@@ -264,6 +266,7 @@ fn parse_line(line: &[u8], target: &Target) -> Result<Entry, ItemError> {
         address,
         versions,
         concurrent_delete: line.concurrent_delete,
+        has_life: line.has_life,
         own_lifetime_ms: line.own_lifetime.then_some(changed_ms),
     };
     let is_fixed = entry.is_exported() && !entry.has_ttl();

@@ -154,6 +154,7 @@ mod tests {
             address,
             versions: vec![Version { value, ..Version::default() }],
             concurrent_delete: false,
+            has_life: false,
             own_lifetime_ms: None,
         }
     }

@@ -280,6 +280,7 @@ mod tests {
             address,
             versions: text.split(' ').map(version).collect(),
             concurrent_delete: false,
+            has_life: false,
             own_lifetime_ms: None,
         }
     }

@@ -202,6 +202,7 @@ fn tree_item(
                         address,
                         versions: vec![Version { value, ..Version::default() }],
                         concurrent_delete: false,
+                        has_life: false,
                         own_lifetime_ms: None,
                     })
                 })

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dynkv_client::proto::{Conflict, ContextToken, FailureCode, Lifetime, Lives};
+use dynkv_client::proto::{Conflict, ContextToken, FailureCode, Level, Lifetime, Lives};
 use dynkv_client::{ChangeMap, Client, Context, Error, Fetched};
 
 use super::replicas::Replicas;
@@ -63,7 +63,7 @@ impl Writer<'_> {
         };
         let is_default = entry.is_map()
             && entry.has_default_lifetime()
-            && client.view().buckets().one_life(bucket);
+            && (current.has_one_life() || client.view().buckets().one_life(bucket));
         match decide(&entry, &self.known(bucket, &current), replace_newer) {
             Decision::Unchanged => return Ok(Written::Unchanged),
             // A touch would take the map away from the ttl of its bucket.
@@ -115,6 +115,7 @@ impl Writer<'_> {
         let Writer { client, timeout, .. } = *self;
         let Address { bucket, key } = &entry.address;
         let view = client.view();
+        let has_life = entry.has_life && view.features().level() >= Level::SAFETY;
         if entry.is_map() {
             let differs = || invalid("the parts of the map expire at different times".into());
             let lifetime = match entry.lifetime().ok_or_else(differs)? {
@@ -130,7 +131,13 @@ impl Writer<'_> {
                 client.change(bucket, key.clone()).clear().context(&current.map()?.context);
             let change = entry.elements().cloned().fold(change, ChangeMap::element);
             let change = if entry.has_default_lifetime() { change.as_default() } else { change };
-            return change.lifetime(lifetime).pw(pw).timeout(timeout).await.map(drop);
+            return change
+                .lifetime(lifetime)
+                .with_life(has_life)
+                .pw(pw)
+                .timeout(timeout)
+                .await
+                .map(drop);
         }
         // First, so that an interrupted import undoes no logout.
         let mut context = current.context.clone();
@@ -143,7 +150,8 @@ impl Writer<'_> {
         for (written, version) in entry.versions.into_iter().enumerate() {
             let Version { value, content_type, meta, lifetime, .. } = version;
             // All with the context of the read: they replace what it found, but not each other.
-            let mut put = client.put(bucket, key.clone(), value).context(&context);
+            let mut put =
+                client.put(bucket, key.clone(), value).context(&context).with_life(has_life);
             if let Some(written_ms) = written_ms {
                 put = put.put_id(stamp::put_id(written_ms));
             }

@@ -11,7 +11,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use dynkv_admin::export::{Keys, Options, Step};
-use dynkv_client::proto::{Buckets, ContextToken, DEFAULT_QUORUM_MIN, check_bucket_name};
+use dynkv_client::proto::{
+    Actor, Buckets, ContextToken, DEFAULT_QUORUM_MIN, Lives, MapLife, check_bucket_name,
+};
+use dynkv_client::vclock::CausalContext;
 use dynkv_client::{Client, Fetched};
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -114,7 +117,7 @@ impl Export {
                 key: self.key,
                 prefix: self.prefix,
                 concurrency: self.concurrency.into(),
-                writer: Writer::start(),
+                writer: Writer::start(format::of_any_key(client.view().features().level())),
                 bar: progress(),
                 keys: 0,
                 problems: Problems::default(),
@@ -188,9 +191,19 @@ fn header(source: Value, buckets: &Buckets, chosen: &[String]) -> Value {
     }
     let one_life: Vec<&str> = buckets.with_one_life().filter(|it| is_chosen(it)).collect();
     if !one_life.is_empty() {
-        (format, rest["one_life"]) = (format::LATEST, one_life.into());
+        (format, rest["one_life"]) = (format::OF_ONE_LIFE, one_life.into());
     }
     json::merged(json::merged(json!({"dynkv_export": format}), source), rest)
+}
+
+/// Whether the key with this context has a life that an import must ask for.
+fn has_own_life(context: &CausalContext<Actor>, is_map: bool, bucket_has_one_life: bool) -> bool {
+    if is_map {
+        MapLife::of(context).is_open() && !bucket_has_one_life
+    } else {
+        let lives = Lives::of(context);
+        lives.is_optional && lives.begun > 0
+    }
 }
 
 /// Raises the format in the first line to at least `format`, and returns it.
@@ -324,8 +337,16 @@ impl Run {
         let versions = versions.map(|it| (it.element.is_some(), it.expires_ms.is_some()));
         self.writer.need(format::of_key(versions, fetched.concurrent_delete));
         let mut line = json::exported(address, fetched);
-        if fetched.has_own_lifetime && self.client.view().buckets().one_life(&address.bucket) {
-            let token = ContextToken::decode(fetched.context.as_bytes());
+        let token = ContextToken::decode(fetched.context.as_bytes()).ok();
+        let one_life = self.client.view().buckets().one_life(&address.bucket);
+        let is_map = fetched.siblings.iter().any(|it| it.element.is_some());
+        let has_life = self.writer.format_max == format::LATEST
+            && token.as_ref().is_some_and(|it| has_own_life(&it.context, is_map, one_life));
+        if has_life {
+            self.writer.need(format::LATEST);
+            line["has_life"] = true.into();
+        }
+        if fetched.has_own_lifetime && (one_life || has_life) {
             json::add_own_lifetime(&mut line, token.map_or(0, |token| token.time.wall_ms()));
         }
         let written = self.writer.line(&line).await?;
@@ -374,6 +395,8 @@ impl Run {
 
 /// Writes lines to stdout on a thread of its own: a slow reader must not block the connections.
 struct Writer {
+    /// The highest format that a key can need.
+    format_max: u32,
     /// The first line, while its format is undecided.
     header: Option<Value>,
     piece: Vec<u8>,
@@ -383,7 +406,7 @@ struct Writer {
 }
 
 impl Writer {
-    fn start() -> Writer {
+    fn start(format_max: u32) -> Writer {
         let (pieces, mut receiver) = mpsc::channel::<Vec<u8>>(PIECES_MAX);
         let thread = thread::spawn(move || {
             let mut out = io::stdout().lock();
@@ -394,6 +417,7 @@ impl Writer {
         });
         Writer {
             header: None,
+            format_max,
             piece: Vec::new(),
             pieces: Some(pieces),
             thread: Some(thread),
@@ -404,7 +428,7 @@ impl Writer {
     /// Notes that the export needs `format`. Writes the first line if no key can need a higher one.
     fn need(&mut self, format: u32) {
         let Some(header) = &mut self.header else { return };
-        if raise_format(header, format) >= u64::from(format::OF_ANY_KEY) {
+        if raise_format(header, format) >= u64::from(self.format_max) {
             self.write_header();
         }
     }
@@ -426,7 +450,7 @@ impl Writer {
         let written = self.piece.len() - before;
         self.bytes += written as u64;
         if self.piece.len() >= UNDECIDED_BYTES_MAX {
-            self.need(format::OF_ANY_KEY);
+            self.need(self.format_max);
         }
         if self.header.is_none() && self.piece.len() >= PIECE_BYTES {
             self.send().await?;

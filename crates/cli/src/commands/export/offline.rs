@@ -110,11 +110,19 @@ pub(super) fn write_keys<T>(
     mut scan: impl FnMut(Visit<'_>) -> Result<T, Failure>,
 ) -> Result<(u64, T), Failure> {
     let mut out = BufWriter::with_capacity(super::PIECE_BYTES, out);
+    let with_one_life = header["one_life"].as_array().cloned().unwrap_or_default();
+    let has_one_life = |bucket: &str| with_one_life.iter().any(|it| it == bucket);
+    let has_life = |bucket: &str, state: &State| {
+        let is_map = state.visible_at(time_ms).any(|(_, it)| it.is_element());
+        state.visible_at(time_ms).next().is_some()
+            && super::has_own_life(state.context(), is_map, has_one_life(bucket))
+    };
     // A pass of its own, because the format is in the first line.
-    scan(&mut |_, _, state| {
+    scan(&mut |bucket, _, state| {
         let live = state.visible_at(time_ms);
         let versions = live.map(|(_, it)| (it.is_element(), it.shown_expires_ms().is_some()));
         let needed = format::of_key(versions, state.has_concurrent_delete(time_ms));
+        let needed = if has_life(&bucket, &state) { format::LATEST } else { needed };
         super::raise_format(&mut header, needed);
         Ok(())
     })?;
@@ -123,11 +131,13 @@ pub(super) fn write_keys<T>(
     let scanned = scan(&mut |bucket, key, state| {
         if state.visible_at(time_ms).next().is_some() {
             keys += 1;
-            let has_one_life =
-                header["one_life"].as_array().is_some_and(|all| all.iter().any(|it| *it == bucket));
+            let (one_life, has_life) = (has_one_life(&bucket), has_life(&bucket, &state));
             let address = Address { bucket, key: key.into() };
             let mut line = json::exported_state(&address, &state, time_ms);
-            if has_one_life && state.has_own_lifetime() {
+            if has_life {
+                line["has_life"] = true.into();
+            }
+            if state.has_own_lifetime() && (one_life || has_life) {
                 json::add_own_lifetime(&mut line, state.latest_time().wall_ms());
             }
             writeln!(out, "{line}")?;

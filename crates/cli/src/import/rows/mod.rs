@@ -156,6 +156,7 @@ impl Rows {
                             address,
                             versions: vec![version],
                             concurrent_delete: false,
+                            has_life: false,
                             own_lifetime_ms: None,
                         })
                     });
