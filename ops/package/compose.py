@@ -82,7 +82,6 @@ def add_redis() -> None:
         shell(block("Change the image or the settings"))
     expect("the loop has replaced each node", set(before) & set(container_ids()), set())
     expect_data("the loop keeps the data")
-    dyn("bucket set redis delete_wins=true")
     cli = ["redis-cli", "--tls", "--cacert", "ca.pem", "-a", Path("token").read_text()]
     counts = [run(*cli, "-p", str(port), "incr", "n").strip() for port in REDIS_PORTS]
     expect("each node answers Redis clients", counts, ["1", "2", "3"])

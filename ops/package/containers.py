@@ -168,7 +168,6 @@ def chart(engine: Engine, values: list[str], growth: str, zones: list[str]) -> N
         return engine.run(replace(job, args=words.split(), mounts=[*job.mounts, *mounts]))
 
     if REDIS in values:
-        dyn("bucket set redis delete_wins=true")
         check_redis(engine, list(release.pods), release.secrets / "ca/ca.pem", token)
     keys = [f"k{number}" for number in range(KEYS)]
     (engine.folder / "import").mkdir()

@@ -226,11 +226,6 @@ impl Guest {
         self.gateway.client()
     }
 
-    /// Whether the listener is for development, so that the guest may do everything.
-    pub fn is_local(&self) -> bool {
-        self.tls.is_none()
-    }
-
     /// Gives the guest the rights of a token. A listener for development ignores it.
     ///
     /// # Errors
@@ -248,7 +243,7 @@ impl Guest {
     /// # Errors
     /// [`Denied`].
     pub fn check(&self, right: Right<'_>) -> Result<(), Denied> {
-        let mut caller = if self.is_local() { Caller::Local } else { Caller::Unknown };
+        let mut caller = if self.tls.is_none() { Caller::Local } else { Caller::Unknown };
         // The token counts more than the certificate, which may be that of a proxy.
         for credential in self.certificate.iter().chain(&self.token) {
             self.check_in_force(credential).map_err(Denied::Unauthenticated)?;

@@ -1,82 +1,40 @@
 //! Checks that a bucket suits the port.
 
-use std::time::Duration;
-
-use dynkv_admin::bucket::BucketSettings;
-use dynkv_admin::nodes::late_after_change;
-use dynkv_client::Client;
-use dynkv_client::proto::Conflict;
-use dynkv_http::port::Guest;
-use tokio::sync::Mutex;
+use dynkv_client::proto::{Conflict, Level};
+use dynkv_client::{Client, ClusterView};
 use tokio::time::{Instant, timeout_at};
 
 use crate::reply::{Reply, TRY_AGAIN, error};
 
-/// How long a change may take to reach the nodes. A node that is down learns it later.
-const KNOWN_TIME: Duration = Duration::from_secs(1);
-
-#[derive(Debug, Default)]
-pub(crate) struct Buckets {
-    /// Many connections begin at once, and only one should set the property.
-    preparing: Mutex<()>,
+/// Whether all nodes give a key a life if its write asks for one. Until then, only the properties
+/// of the bucket do.
+pub(crate) fn may_ask_for_life(view: &ClusterView) -> bool {
+    view.features().level() >= Level::SAFETY
 }
 
-impl Buckets {
-    pub(crate) async fn check(
-        &self,
-        guest: &Guest,
-        bucket: &str,
-        by: Instant,
-    ) -> Result<(), Reply> {
-        if suits(guest.client(), bucket).is_ok() {
-            return Ok(());
-        }
-        // Boxed, so that the future of a command stays small.
-        let prepared = timeout_at(by, Box::pin(self.prepare(guest, bucket))).await;
-        let text = "no node tells the properties of the bucket: see `dyn status`";
-        prepared.map_err(|_| Reply::Error(TRY_AGAIN, text.into()))??;
-        suits(guest.client(), bucket)
+pub(crate) async fn check(client: &Client, bucket: &str, by: Instant) -> Result<(), Reply> {
+    if suits(&client.view(), bucket).is_ok() {
+        return Ok(());
     }
-
-    /// Learns the latest properties. In development, also sets `delete_wins` and `one_life` on an
-    /// unused bucket.
-    async fn prepare(&self, guest: &Guest, bucket: &str) -> Result<(), Reply> {
-        let (client, _turn) = (guest.client(), self.preparing.lock().await);
-        let (view, mut settings) = (client.refresh().await?, BucketSettings::new(bucket));
-        settings.delete_wins = Some(true);
-        settings.one_life = Some(true);
-        if !guest.is_local() || view.buckets().delete_wins(bucket) || settings.check(&view).is_err()
-        {
-            return Ok(());
-        }
-        let mut list = client.list(bucket).page_keys(1);
-        while let Some(page) = list.next().await {
-            if !page?.keys.is_empty() {
-                return Ok(());
-            }
-        }
-        if list.is_complete() {
-            settings.apply(client).await?;
-            late_after_change(client, KNOWN_TIME).await;
-        }
-        Ok(())
-    }
+    // Boxed, so that the future of a command stays small.
+    let latest = timeout_at(by, Box::pin(client.refresh())).await;
+    let text = "no node tells the properties of the bucket: see `dyn status`";
+    let latest = latest.map_err(|_| Reply::Error(TRY_AGAIN, text.into()))??;
+    suits(&latest, bucket)
 }
 
-fn suits(client: &Client, bucket: &str) -> Result<(), Reply> {
-    let view = client.view();
+fn suits(view: &ClusterView, bucket: &str) -> Result<(), Reply> {
     let properties = view.buckets().get(bucket);
-    let needed = match () {
-        () if properties.conflict != Conflict::Siblings => {
-            let advice = "in which a delete cannot win: name another bucket as the user";
-            return Err(error(format!("bucket '{bucket}' has conflict=lww, {advice}")));
-        }
-        () if !view.buckets().delete_wins(bucket) => "delete_wins=true",
-        // Its owner wants no write that replaces whatever it finds.
-        () if properties.require_context => "require_context=false",
-        () => return Ok(()),
+    let other = "name another bucket as the user";
+    let problem = if properties.conflict != Conflict::Siblings {
+        format!("has conflict=lww, in which a delete cannot win: {other}")
+    } else if properties.require_context {
+        let command = format!("dyn bucket set {bucket} require_context=false");
+        format!("requires a context, which Redis clients lack: {other}, or run `{command}`")
+    } else if !may_ask_for_life(view) && !view.buckets().delete_wins(bucket) {
+        "needs a feature for the Redis port: run `dyn cluster enable safety`".into()
+    } else {
+        return Ok(());
     };
-    Err(error(format!(
-        "bucket '{bucket}' is not set up for the Redis port: run `dyn bucket set {bucket} {needed}`, or name another bucket as the user"
-    )))
+    Err(error(format!("bucket '{bucket}' {problem}")))
 }

@@ -26,7 +26,7 @@ const VALUE_SLACK_PARTS: u64 = 200;
 
 pub(crate) fn not_shortened() -> Reply {
     error(
-        "the life of a hash or counter cannot be shortened in this bucket: set one_life=true with `dyn bucket set`",
+        "the life of a hash or counter cannot be shortened in this cluster: run `dyn cluster enable safety`",
     )
 }
 

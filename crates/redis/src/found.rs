@@ -4,12 +4,25 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dynkv_client::Sibling;
-use dynkv_client::proto::Field;
+use dynkv_client::proto::{Field, PutId};
 
 use crate::operation::{Data, NEVER, Value};
 
 /// The metadata in which a conditional put keeps the [rank](Found::rank) that it has read.
 pub(crate) const RANK: &str = "redis-rank";
+
+/// The put id of each value of the port begins with these bytes.
+const STAMP: &[u8] = b"redis";
+
+pub(crate) fn new_put_id() -> PutId {
+    let mut bytes: [u8; 16] = rand::random();
+    bytes[..STAMP.len()].copy_from_slice(STAMP);
+    PutId(u128::from_be_bytes(bytes))
+}
+
+pub(crate) fn is_from_port(sibling: &Sibling) -> bool {
+    sibling.put_id.0.to_be_bytes().starts_with(STAMP)
+}
 
 /// A key as it was read. Times are milliseconds since 1970, by the clocks of the cluster.
 #[derive(Clone, Debug)]
@@ -31,6 +44,8 @@ pub(crate) struct Found {
     pub(crate) has_one_life: bool,
     /// Whether the lifetime of the map counts as one that a client has set.
     pub(crate) has_own_lifetime: bool,
+    /// Whether a sibling may come from a native client, which expects to read it again.
+    pub(crate) is_shared: bool,
 }
 
 impl Found {
@@ -75,12 +90,14 @@ impl Found {
             is_uneven: false,
             has_one_life: false,
             has_own_lifetime: false,
+            is_shared: false,
         }
     }
 
     /// Whether one write can and should let the whole key end at `expires_ms`.
     pub(crate) fn is_untidy(&self, expires_ms: u64) -> bool {
-        self.is_uneven || self.losers_end_ms > Some(expires_ms) && !self.has_elements
+        let has_late_loser = self.losers_end_ms > Some(expires_ms) && !self.has_elements;
+        !self.is_shared && (self.is_uneven || has_late_loser)
     }
 }
 

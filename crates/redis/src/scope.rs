@@ -6,6 +6,7 @@ use dynkv_client::net::Right;
 use dynkv_http::port::{Answer, Guest};
 use tokio::time::Instant;
 
+use crate::buckets;
 use crate::command::{Command, Keyed};
 use crate::keyspace::{Allowance, Keyspace};
 use crate::reply::{REPLY_BYTES_MAX, Reply, TRY_AGAIN, UNKNOWN};
@@ -109,7 +110,7 @@ impl Scope {
             Err(denied) if writes => return Err(denied.into()),
             checked => checked.is_ok(),
         };
-        port.buckets.check(guest, bucket, allowance.deadline).await?;
+        buckets::check(guest.client(), bucket, allowance.deadline).await?;
         Ok(Keyspace { guest, bucket, may_write, queues: &port.queues, allowance })
     }
 }

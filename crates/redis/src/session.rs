@@ -15,7 +15,6 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::buckets::Buckets;
 use crate::command::{Command, Login, parse};
 use crate::health::Health;
 use crate::keyspace::{Allowance, OWN_BYTES};
@@ -42,7 +41,6 @@ const READS_MAX: usize = 16;
 /// The protocol of Redis, for [`Listener::bind_port`](dynkv_http::Listener::bind_port).
 #[derive(Debug, Default)]
 pub struct Redis {
-    pub(crate) buckets: Buckets,
     pub(crate) queues: Queues,
     cursors: Mutex<Cursors>,
     overlaps: bool,

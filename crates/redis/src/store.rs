@@ -8,8 +8,9 @@ use dynkv_client::proto::{FailureCode, Lifetime, Outcome, PutId, Unread};
 use dynkv_client::{Client, Context, Error, Fetched, Get, Stored};
 use tokio::time::Instant;
 
+use crate::buckets::may_ask_for_life;
 use crate::draft::{Edit, Rules};
-use crate::found::Found;
+use crate::found::{Found, is_from_port, new_put_id};
 use crate::operation::NEVER;
 use crate::plan::{Change, Rank, Write};
 use crate::reply::{Reply, TRY_AGAIN, UNKNOWN};
@@ -132,9 +133,13 @@ impl Key<'_> {
         Rules {
             ttl_ms: view.buckets().ttl_ms(self.bucket),
             value_bytes_max: view.buckets().get(self.bucket).value_bytes_max as usize,
-            one_life: view.buckets().one_life(self.bucket) || found.has_one_life,
+            one_life: self.has_life() || view.buckets().one_life(self.bucket) || found.has_one_life,
             has_regions: self.has_regions(),
         }
+    }
+
+    fn has_life(&self) -> bool {
+        may_ask_for_life(&self.client.view())
     }
 
     fn has_regions(&self) -> bool {
@@ -158,8 +163,9 @@ impl Key<'_> {
         let get = if self.reads_at_leader { self.get().at_leader() } else { self.get() };
         let get = if only_adds { get.before_put() } else { get.with_whole_r() };
         let get = if deletes { get.before_delete() } else { get };
+        let get = get.for_write(None).with_life(self.has_life());
         // The write names its moments in the time of the cluster.
-        tokio::join!(get.for_write(None).into_future(), self.client.learn_time()).0
+        tokio::join!(get.into_future(), self.client.learn_time()).0
     }
 
     pub(crate) async fn read(&self) -> Result<Found, Error> {
@@ -171,7 +177,11 @@ impl Key<'_> {
         let has_one_life = read.has_one_life();
         // A map from before the property does not tell who has set its expiry, and keeps it.
         let is_inherited = found.has_elements && !has_one_life && found.expires_ms != NEVER;
-        Found { has_one_life, has_own_lifetime: read.has_own_lifetime || is_inherited, ..found }
+        let has_own_lifetime = read.has_own_lifetime || is_inherited;
+        let is_shared = read.siblings.len() > 1
+            && !read.siblings.iter().all(is_from_port)
+            && !self.client.view().buckets().delete_wins(self.bucket);
+        Found { has_one_life, has_own_lifetime, is_shared, ..found }
     }
 
     /// Carries out a plan.
@@ -210,20 +220,19 @@ impl Key<'_> {
     async fn send(&self, basis: &Basis, context: &Context, write: Write) -> Result<Written, Error> {
         let read = &basis.read;
         let (Key { client, bucket, .. }, name, left) = (self, self.name.clone(), self.left());
+        let has_life = self.has_life();
+        let delete = |name| client.delete(*bucket, name).context(context).with_life(has_life);
         let stored = match write {
             Write::Touch(lifetime) => return self.touch(read, lifetime).await,
             Write::Delete { .. } | Write::Take if self.has_nothing_to_delete(read, &write) => {
                 return Ok(Written::default());
             }
             Write::Delete { is_conditional } => {
-                let delete = client.delete(*bucket, name).context(context).timeout(left);
-                let delete = delete.may_drop_tag(basis.is_blind);
+                let delete = delete(name).may_drop_tag(basis.is_blind).timeout(left);
                 // At another replica, an increment could outlive the delete without the reply 1.
                 if is_conditional { delete.if_tag(read.tag()) } else { delete.at_leader() }.await
             }
-            Write::Take => {
-                client.delete(*bucket, name).context(context).taking(read.tag()).timeout(left).await
-            }
+            Write::Take => delete(name).taking(read.tag()).timeout(left).await,
             Write::Put { value, lifetime, is_conditional } => {
                 let put = client.put(*bucket, name, value.bytes).content_type(value.content_type);
                 let put =
@@ -233,7 +242,7 @@ impl Key<'_> {
                     false if read.is_guess() => put,
                     false => put.context(context),
                 };
-                put.lifetime(lifetime).timeout(left).await
+                put.put_id(new_put_id()).lifetime(lifetime).with_life(has_life).timeout(left).await
             }
             Write::Change(change) => self.change(basis, context, change).await,
         };
@@ -295,7 +304,7 @@ impl Key<'_> {
                 Edit::Remove => change.remove(field),
             };
         }
-        change.lifetime(plan.lifetime).timeout(self.left()).await
+        change.lifetime(plan.lifetime).with_life(self.has_life()).timeout(self.left()).await
     }
 }
 

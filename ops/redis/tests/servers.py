@@ -7,6 +7,7 @@ import socket
 import ssl
 import subprocess
 import sys
+import tarfile
 import tempfile
 import time
 from pathlib import Path
@@ -117,15 +118,16 @@ class Dev(Servers):
 
 
 class Cluster(Servers):
-    """Three processes with TLS, and the buckets `redis` and `app`."""
+    """Three processes with TLS."""
 
     def __init__(self, tests, real_limits=False):
         super().__init__(tests, f"{HTTP} --redis 127.0.0.1:0", real_limits)
-        self.start_cluster(3, "--partitions 16")
-        for bucket in "redis", "app":
-            self.run(f"bucket set {bucket} delete_wins=true one_life=true")
+        self.start_gateways()
         self.password, self.ca = self.token(), self.folder / "ca/ca.pem"
         self.tls = ssl.create_default_context(cafile=self.ca)
+
+    def start_gateways(self):
+        self.start_cluster(3, "--partitions 16")
 
     def address(self, node="n1"):
         return self.event(node, "redis")["redis"]
@@ -149,6 +151,25 @@ class Cluster(Servers):
 
     def resume(self, node):
         self.processes[node].send_signal(signal.SIGCONT)
+
+
+class Upgraded(Cluster):
+    """The `dyn dev` of the last release, without later features, behind three gateways."""
+
+    def start_gateways(self):
+        with tarfile.open(ROOT / "tests/cluster/fixtures/0.1.8.tar.gz") as fixture:
+            fixture.extractall(self.folder, [it for it in fixture if it.name.startswith("./dev")])
+        self.spawn("dev", "dev --json --dir dev --http-port 0")
+        (self.folder / "admin.toml").symlink_to(self.event("dev", "ready")["cluster_file"])
+        (self.folder / "ca").symlink_to("dev/ca")
+        self.run("cert node gateway --ca ca --out certs --host localhost")
+        files = "--http-certificate certs/gateway.pem --http-key certs/gateway.key"
+        ports = "--http 127.0.0.1:0 --redis 127.0.0.1:0"
+        for name in "n1", "n2", "n3":
+            self.spawn(name, f"gateway --json --cluster admin.toml {ports} {files}")
+
+    def address(self, node="n1"):
+        return self.event(node, "listening")["redis"]
 
 
 def until(check):

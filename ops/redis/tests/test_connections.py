@@ -78,7 +78,7 @@ class Overlap(unittest.TestCase):
         self.assertEqual(together.reply(), "OK")
 
     def test_writes_of_different_keys_run_at_the_same_time(self):
-        self.dev.run("bucket set all delete_wins=true r=3")
+        self.dev.run("bucket set all r=3")
         redis = self.dev.connect()
         self.assertEqual(redis("AUTH all any"), "OK")
         self.dev.run("dev slow n3 --by 100ms --dir dev")

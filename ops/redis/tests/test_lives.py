@@ -1,4 +1,4 @@
-"""Hashes and counters have one life. Without `one_life`, counters still get their end."""
+"""Hashes and counters have one life."""
 
 import json
 import os
@@ -7,7 +7,7 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from servers import Cluster, Dev, Error, until
+from servers import ROOT, Cluster, Dev, Error, until
 
 USERS = 1200 if os.environ.get("DYNKV_FULL") else 100
 
@@ -22,17 +22,8 @@ def left_s(nodes, address):
     return left_ms and left_ms / 1000
 
 
-class Limiters(unittest.TestCase):
-    @classmethod
-    def setUpClass(cls):
-        cls.nodes = Cluster(cls)
-        cls.nodes.run("bucket set daily delete_wins=true one_life=true ttl=1d")
-        cls.nodes.run("bucket set quick delete_wins=true one_life=true r=1")
-        cls.nodes.run("bucket set later delete_wins=true one_life=true")
-        cls.nodes.run("bucket set older delete_wins=true")
-        cls.nodes.run("bucket set moved delete_wins=true ttl=1h")
-        cls.nodes.run("bucket set switched delete_wins=true")
-        cls.nodes.run("bucket set small delete_wins=true one_life=true value_bytes_max=2000")
+class Counters:
+    """Races that end well in all `buckets`, also for counters without one life."""
 
     def connect(self, bucket, node="n1"):
         wire = self.nodes.connect(node)
@@ -48,7 +39,7 @@ class Limiters(unittest.TestCase):
                     replies.append(wire("EXPIRE", key, 900))
             self.assertEqual([reply for reply in replies if isinstance(reply, Error)], [])
 
-        for bucket in "redis", "daily", "older":
+        for bucket in self.buckets:
             wires = [self.connect(bucket, node) for node in ("n1", "n2", "n3") * 2]
             lives = {}
             with ThreadPoolExecutor(len(wires)) as pool:
@@ -58,6 +49,28 @@ class Limiters(unittest.TestCase):
                     lives[user] = wires[0]("TTL", f"u{user}")
             wrong = {user: ttl for user, ttl in lives.items() if ttl == -1 or ttl > 900}
             self.assertEqual(wrong, {}, bucket)
+
+    def test_reset_with_keepttl_keeps_a_concurrent_lifetime(self):
+        for bucket in self.buckets:
+            one, other = self.connect(bucket), self.connect(bucket, "n2")
+            for turn in range(40):
+                one(f"INCRBY kept{turn} 5")
+                one.send(f"SET kept{turn} 0 KEEPTTL")
+                time.sleep(turn % 5 / 2000)
+                self.assertEqual([other(f"EXPIRE kept{turn} 900"), one.reply()], [1, "OK"])
+                self.assertEqual(one(f"GET kept{turn}"), b"0", bucket)
+                self.assertIn(one(f"TTL kept{turn}"), range(1, 902), bucket)
+
+
+class Limiters(Counters, unittest.TestCase):
+    buckets = "redis", "daily"
+
+    @classmethod
+    def setUpClass(cls):
+        cls.nodes = Cluster(cls)
+        cls.nodes.run("bucket set daily ttl=1d")
+        cls.nodes.run("bucket set quick r=1")
+        cls.nodes.run("bucket set small value_bytes_max=2000")
 
     def test_window_is_shorter_than_the_ttl_of_the_bucket(self):
         redis = self.connect("daily")
@@ -86,25 +99,6 @@ class Limiters(unittest.TestCase):
             self.assertEqual(count == 1, left_ms == -1, (count, left_ms))
             if left_ms == -1:
                 redis("PEXPIRE brief 20")
-
-    def test_switch_of_the_property_keeps_lifetimes_and_rules(self):
-        def set_property(value):
-            """Waits until the gateway knows the change. Its `ttl` shows that."""
-            ttl_h = 2 if value == "true" else 3
-            self.nodes.run(f"bucket set switched one_life={value} ttl={ttl_h}h")
-            until(lambda: in_multi(redis, "SET probe 1", "TTL probe")[1] == ttl_h * 3600)
-
-        redis, month_s = self.connect("switched"), 30 * 86_400
-        for key in "idle", "changed":
-            in_multi(redis, f"HSET {key} a 1", f"EXPIRE {key} {month_s}")
-        set_property("true")
-        self.assertEqual(in_multi(redis, "HSET changed b 2", "EXPIRE changed 60 NX"), [1, 0])
-        for key in "idle", "changed":
-            self.assertEqual(redis(f"EXPIRE {key} 60 NX"), 0)
-            self.assertAlmostEqual(redis("TTL", key), month_s, delta=600)
-        set_property("false")
-        self.assertEqual(redis("EXPIRE changed 600"), 1)
-        self.assertAlmostEqual(redis("TTL changed"), 550, delta=50)
 
     def test_late_increment_with_a_context_is_dropped(self):
         redis = self.connect("redis")
@@ -176,32 +170,12 @@ class Limiters(unittest.TestCase):
             time.sleep(turn % 5 / 1000)
             self.assertEqual({other(f"SET reset{turn} 0 GET"), one.reply()}, {b"0", b"5"})
 
-    def test_reset_with_keepttl_keeps_a_concurrent_lifetime(self):
-        for bucket in "redis", "daily", "older":
-            one, other = self.connect(bucket), self.connect(bucket, "n2")
-            for turn in range(40):
-                one(f"INCRBY kept{turn} 5")
-                one.send(f"SET kept{turn} 0 KEEPTTL")
-                time.sleep(turn % 5 / 2000)
-                self.assertEqual([other(f"EXPIRE kept{turn} 900"), one.reply()], [1, "OK"])
-                self.assertEqual(one(f"GET kept{turn}"), b"0", bucket)
-                self.assertIn(one(f"TTL kept{turn}"), range(1, 902), bucket)
-
     def test_refused_replacement_keeps_the_hash(self):
         redis, half = self.connect("small"), "x" * 1500
         redis("HSET h kept 1")
         reply = in_multi(redis, "HGETALL h", "DEL h", f"HSET h a {half}", f"HSET h b {half}")
         self.assertIn("the limit is 2000", str(reply))
         self.assertEqual(redis("HKEYS h"), [b"kept"])
-
-    def test_removed_lifetime_outlasts_the_property_and_a_rename(self):
-        redis = self.connect("moved")
-        self.assertEqual([redis("INCR p"), redis("PERSIST p")], [1, 1])
-        self.nodes.run("bucket set moved one_life=true")
-        until(lambda: [redis("INCR probe"), redis("EXPIRE probe 600")][-1] == 1)
-        self.assertEqual(redis("RENAME p q"), "OK")
-        self.nodes.run("map assign moved/q field 1")
-        self.assertEqual((redis("TTL q"), left_s(self.nodes, "moved/q")), (-1, None))
 
     def test_write_after_a_delete_counts_with_a_small_read_quorum(self):
         redis = self.connect("quick")
@@ -261,6 +235,21 @@ class Copies(unittest.TestCase):
             for key in keys:
                 self.assertIn(imported("TTL", key), range(1, 902), (node, key))
 
+    def test_imported_session_keeps_its_life(self):
+        dev = Dev(type(self))
+        redis = dev.connect()
+        replies = [redis("SET string ada"), redis("HSET hash user ada"), redis("EXPIRE hash 9000")]
+        self.assertEqual(replies, ["OK", 1, 1])
+        export = dev.run("export redis")
+        self.assertEqual(json.loads(export.splitlines()[0])["dynkv_export"], 6)
+        (dev.folder / "export").write_text(export)
+        fixture = ROOT / "tests/cluster/fixtures/export-6.ndjson"
+        for bucket, file in ("copy", "export"), ("recorded", fixture):
+            dev.run(f"import {file} --bucket {bucket}")
+            keys = [json.loads(it) for it in dev.run(f"export {bucket}").splitlines()[1:-1]]
+            marks = {it["key"]: (it["has_life"], "own_lifetime" in it) for it in keys}
+            self.assertEqual(marks, {"string": (True, False), "hash": (True, True)})
+
 
 class Repetitions(unittest.TestCase):
     def test_first_attempt_of_a_prolongation_revives_no_session(self):
@@ -286,7 +275,7 @@ class Repetitions(unittest.TestCase):
 class Cut(unittest.TestCase):
     def test_logout_ends_a_session_that_the_other_region_has_rewritten(self):
         dev = Dev(type(self), "--regions east,west", real_limits=True)
-        dev.run("bucket set redis quorum=local delete_wins=true one_life=true")
+        dev.run("bucket set redis quorum=local")
         east, west = dev.connect("east"), dev.connect("west")
 
         def save(key, field):
@@ -312,7 +301,7 @@ class Cut(unittest.TestCase):
 
     def test_logout_and_lifetimes_outlast_a_cut(self):
         dev = Dev(type(self), "--regions east,west", real_limits=True)
-        dev.run("bucket set redis quorum=local delete_wins=true one_life=true")
+        dev.run("bucket set redis quorum=local")
         east, west = dev.connect("east"), dev.connect("west")
         for key in "ended", "again", "shortened":
             in_multi(east, f"HSET {key} user ada", f"EXPIRE {key} 9000")

@@ -38,30 +38,41 @@ class Keys(unittest.TestCase):
         self.assertEqual(self.http("/v1/kv/same/new")[0]["Content-Type"], "text/csv")
         self.assertIn('{operation="RedisWrite",answer="Ok"}', self.http("/metrics")[1])
 
-    def test_unsuited_bucket_names_the_command_that_helps(self):
-        self.dev.run("put used/k v")
-        self.assertIn("another bucket", self.bucket("lww", "conflict=lww")("GET k"))
-        for name, properties in ("used", ""), ("strict", "require_context=true"):
-            redis = self.bucket(name, properties)
-            self.dev.run(redis("SET k w").split("`")[1].removeprefix("dyn "))
-            self.assertEqual(redis("SET k w"), "OK")
+    def test_unsuited_bucket_says_what_helps(self):
+        lww = self.bucket("lww", "conflict=lww")
+        self.assertIn("another bucket", until(lambda: lww("GET k")))
+        redis = self.bucket("strict", "require_context=true")
+        self.dev.run(until(lambda: redis("GET k")).split("`")[1].removeprefix("dyn "))
+        self.assertEqual(redis("SET k w"), "OK")
+
+    def test_port_changes_no_property(self):
+        self.assertEqual(self.bucket("plain")("SET k v"), "OK")
+        shown = json.loads(self.dev.run("bucket show plain --json"))
+        self.assertEqual((shown["delete_wins"], shown["one_life"]), (False, False))
+
+    def test_read_discards_no_sibling_of_a_native_client(self):
+        redis = self.bucket("carts")
+        redis("SET k port")
+        self.dev.run("put carts/k lasting --blind")
+        self.dev.run("put carts/k brief --blind --ttl 1h")
+        self.assertEqual([redis("GET k"), redis("SET k other NX")], [b"brief", None])
+        self.assertEqual(len(json.loads(self.dev.run("get carts/k --json", (4,)))["siblings"]), 3)
+
+    def test_delete_wins_over_no_put_of_a_native_client(self):
+        redis = self.bucket("mixed")
+        redis("SET k port")
+        context = json.loads(self.dev.run("get mixed/k --json"))["context"]
+        self.assertEqual(redis("DEL k"), 1)
+        self.dev.run(f"put mixed/k native --context {context}")
+        self.assertEqual([redis("GET k"), redis("DEL k"), redis("GET k")], [b"native", 1, None])
 
     def test_ttl_of_the_bucket_does_not_slide(self):
-        redis = self.bucket("brief", "ttl=1000s delete_wins=true")
+        redis = self.bucket("brief", "ttl=1000s")
         self.dev.run("map increment brief/short value 1 --ttl 500s")
         for command in "SET s v", "INCR c", "INCR short", "INCR p", "PERSIST p", "INCR p":
             self.assertIn(redis(command), ("OK", 1, 2))
-        for key, ttl in ("s", 1000), ("c", 1000), ("short", 500), ("p", -1):
+        for key, ttl in ("s", 1000), ("c", -1), ("short", 500), ("p", -1):
             self.assertAlmostEqual(redis("TTL", key), ttl, delta=100, msg=key)
-
-    def test_life_of_a_map_is_not_shortened_without_one_life(self):
-        redis = self.bucket("maps", "delete_wins=true")
-        redis("HSET h f v")
-        self.assertEqual((redis("EXPIRE h 1000"), redis("EXPIRE h 999")), (1, 1))
-        self.assertIn("cannot be shortened", redis("EXPIRE h 500"))
-        self.assertEqual(redis("PERSIST h"), 1)
-        self.assertIn("cannot be shortened", redis("EXPIRE h 5000"))
-        self.assertEqual((redis("TTL h"), redis("EXPIRE h 0"), redis("EXISTS h")), (-1, 1, 0))
 
     def test_refusal_changes_nothing_and_keeps_the_connection(self):
         redis = self.bucket("limits")
@@ -161,10 +172,9 @@ class Access(unittest.TestCase):
         self.assertEqual([redis("AUTH", token), redis("SET only 1")], ["OK", "OK"])
         self.assertEqual(nodes.run("get app/only").strip(), "1")
 
-    def test_only_development_prepares_a_bucket(self):
+    def test_database_needs_no_setup(self):
         redis = self.nodes.connect()
-        redis("SELECT 2")
-        self.assertIn("`dyn bucket set redis-2 delete_wins=true`", redis("SET k v"))
+        self.assertEqual([redis("SELECT 2"), redis("SET k v")], ["OK", "OK"])
 
     def test_gateway_has_its_limit_of_connections(self):
         nodes = self.nodes

@@ -277,7 +277,7 @@ class Faults(TwoGateways):
         self.assertNotRegex(str(replies), "UNKNOWN")
 
     def test_delete_needs_the_read_quorum_of_its_bucket(self):
-        self.nodes.run("bucket set wide delete_wins=true r=3 w=1")
+        self.nodes.run("bucket set wide r=3 w=1")
         until(lambda: [self.one("AUTH wide", self.nodes.password), self.one("SET k v")][-1] == "OK")
         self.nodes.pause("n3")
         self.addCleanup(self.nodes.resume, "n3")
@@ -301,7 +301,7 @@ class Regions(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.dev = Dev(cls, "--regions east,west", real_limits=True)
-        cls.dev.run("bucket set redis quorum=local delete_wins=true one_life=true")
+        cls.dev.run("bucket set redis quorum=local")
         cls.east, cls.west = cls.dev.connect("east"), cls.dev.connect("west")
 
     def play(self, words):

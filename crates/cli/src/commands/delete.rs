@@ -20,7 +20,8 @@ use crate::{json, output, text};
 ///
 /// Reads the key first and deletes what it holds, siblings included. With --context it deletes
 /// exactly what the context covers: values that were written since then stay, unless the bucket
-/// has delete_wins. `dyn bucket empty` deletes all keys of a bucket, or those with a prefix.
+/// has delete_wins or the Redis port has written them. `dyn bucket empty` deletes all keys of a
+/// bucket, or those with a prefix.
 ///
 /// With several keys, stderr names each one that was not deleted. The exit code is 5 if only some
 /// have failed, and 1 if none has failed but one did not exist.

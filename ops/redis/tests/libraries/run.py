@@ -24,7 +24,7 @@ class Program(unittest.TestCase):
 
     def check_in_two_regions(self):
         dev = Dev(self, "--regions east,west", real_limits=True)
-        dev.run("bucket set redis quorum=local delete_wins=true one_life=true")
+        dev.run("bucket set redis quorum=local")
         east, west = (f"redis://{dev.ready['redis_ports'][it]}" for it in ("east", "west"))
         folder = str(dev.folder / "dev")
         self.check(REDIS_URL=east, WEST_URL=west, REDIS_CA="", DYN=str(DYN), DEV=folder)

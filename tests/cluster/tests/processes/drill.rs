@@ -78,7 +78,6 @@ fn only_its_owner_reads_the_copy() {
     if owner != 0 {
         return dynkv_tests::skip("only root can run a client as another user");
     }
-    fleet.run(&["bucket", "set", "redis", "delete_wins=true"]).ok();
     fleet.run(&["put", "redis/card", "4711"]).ok();
     fleet.run(&["snapshot", "backup", "--to", &fleet.text("all"), "s"]).ok();
     let (backup, dir) = (fleet.text("all/s"), fleet.text("drill"));

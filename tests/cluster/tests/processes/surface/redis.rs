@@ -148,8 +148,7 @@ fn log_in_with_tls(shell: &mut Shell) {
     shell.run(&format!("cert client ops --role admin --ca ca --out admin.toml --seed {seed}")).ok();
     shell.run(&format!("cluster create --partitions 16 --replicas 1 --member n={seed}")).ok();
     node.wait_for("serving");
-    shell.run("bucket set app delete_wins=true").ok();
-    shell.run("bucket set full delete_wins=true --quota 1KiB").ok();
+    shell.run("bucket set full --quota 1KiB").ok();
     shell.start(&format!("gateway | {PORTS}"), "listening");
 
     let address = text(&port["redis"]);
