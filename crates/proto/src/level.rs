@@ -178,6 +178,7 @@ impl FromStr for Feature {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Features {
     enabled: BTreeMap<u16, Feature>,
+    level: Level,
 }
 
 impl Features {
@@ -193,12 +194,13 @@ impl Features {
                 enabled.entry(feature.number).or_insert(feature);
             }
         }
-        Features { enabled }
+        let level = BTreeSet::from_iter(enabled.keys().copied()).into();
+        Features { enabled, level }
     }
 
     /// The level of the cluster.
     pub fn level(&self) -> Level {
-        BTreeSet::from_iter(self.enabled.keys().copied()).into()
+        self.level
     }
 
     /// The enabled features, sorted by number. Can include features that this version does not
