@@ -12,7 +12,7 @@ const keyv = createKeyv(url, { namespace: "cache", throwOnErrors: true });
 await keyv.set("a", [1], 600_000);
 await keyv.setMany(["b", "c"].map((key) => ({ key, value: key, ttl: 600_000 })));
 same(await keyv.getMany(["a", "b", "absent"]), [[1], "b", undefined]);
-same([await keyv.delete("a"), await keyv.deleteMany(["b"])], [true, true]);
+same([await keyv.delete("a"), await keyv.deleteMany(["b"])], [true, [true]]);
 same(await keyv.hasMany(["a", "b", "c"]), [false, false, true]);
 await keyv.clear();
 same(await client.keys("*"), []);
