@@ -178,8 +178,14 @@ impl Write {
                 return Attempt { frame: Frame::new(&message, value.clone()), early_until };
             }
             let if_tag = if_tag.filter(|_| !(self.may_drop_tag && attempts.has_missed_quorum()));
-            let (put, is_take, has_life) = (message.clone(), self.is_take, self.has_life);
-            let request = PutWith { put, lifetime, if_tag, times, is_take, has_life };
+            let request = PutWith {
+                put: message.clone(),
+                lifetime,
+                if_tag,
+                times,
+                is_take: self.is_take,
+                has_life: self.has_life,
+            };
             Attempt { frame: Frame::new(&request, value.clone()), early_until }
         };
         // The nodes name the put id in their logs, too.

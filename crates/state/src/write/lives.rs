@@ -66,9 +66,9 @@ fn is_optional(state: &State, read: &CausalContext<Actor>, facts: &Facts) -> boo
     facts.life_is_optional || Lives::of(state.context()).is_optional || Lives::of(read).is_optional
 }
 
-/// What a write adds to the context, if it replaces the versions in `covered` and gives no value a
-/// life. It keeps no life open: that life may have been ended and forgotten, and the next login
-/// would continue it.
+/// The context that a write without a life stores. The write replaces the versions in `covered`.
+/// It keeps no life open: that life may have been ended and forgotten, and the next login would
+/// continue it.
 pub(super) fn without_life(
     state: &State,
     covered: CausalContext<Actor>,
@@ -90,9 +90,10 @@ pub(super) fn without_life(
 pub(super) fn after_retry(state: &State, dot: &Dot<Actor>, is_delete: bool) -> Lives {
     let known = Lives::of(state.context());
     let mut lives = Lives { is_optional: known.is_optional, ..Lives::default() };
-    match is_delete {
-        true => lives.ended = known.ended,
-        false => lives.begun = state.siblings().get(dot).map_or(0, Version::life),
+    if is_delete {
+        lives.ended = known.ended;
+    } else {
+        lives.begun = state.siblings().get(dot).map_or(0, Version::life);
     }
     lives
 }

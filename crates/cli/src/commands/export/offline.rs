@@ -131,7 +131,8 @@ pub(super) fn write_keys<T>(
     let scanned = scan(&mut |bucket, key, state| {
         if state.visible_at(time_ms).next().is_some() {
             keys += 1;
-            let (one_life, has_life) = (has_one_life(&bucket), has_life(&bucket, &state));
+            let one_life = has_one_life(&bucket);
+            let has_life = has_life(&bucket, &state);
             let address = Address { bucket, key: key.into() };
             let mut line = json::exported_state(&address, &state, time_ms);
             if has_life {
