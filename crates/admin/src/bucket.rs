@@ -1,9 +1,8 @@
 //! Sets properties of a bucket, some of which are history entries of their own.
 
 use dynkv_client::proto::{
-    BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
-    BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketError, BucketOneLife, BucketQuorum,
-    BucketQuota, BucketTtl, Conflict, Quorum,
+    BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketError, BucketFlag,
+    BucketQuorum, BucketQuota, BucketTtl, Conflict, Quorum,
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error};
@@ -27,6 +26,11 @@ pub struct BucketSettings {
     /// Whether a map has one expiry, which a later `ttl` can also shorten, and whether its delete
     /// or expiry wins over concurrent changes. Each change then reads a majority first.
     pub one_life: Option<bool>,
+    /// Whether each region decides conditional writes, and commands of the Redis port such as
+    /// `INCR`, with a majority of its own home replicas. They then wait for no other region, but
+    /// each region can have its own winner. It needs the feature `safety`, and has no effect
+    /// without regions.
+    pub local_decisions: Option<bool>,
     /// The limit for the bytes of the bucket's keys and values. Writes that would exceed it are
     /// refused.
     ///
@@ -46,13 +50,14 @@ impl BucketSettings {
             ttl_ms: None,
             delete_wins: None,
             one_life: None,
+            local_decisions: None,
             quota_bytes: None,
             quorum: None,
         }
     }
 
-    /// Like [`BucketChange::set`], and also for `delete_wins`, `one_life`, `quorum`, and `quota`
-    /// or `quota_bytes`. A quota is a size such as `10GiB`, or `none`.
+    /// Like [`BucketChange::set`], and also for `delete_wins`, `one_life`, `local_decisions`,
+    /// `quorum`, and `quota` or `quota_bytes`. A quota is a size such as `10GiB`, or `none`.
     ///
     /// # Errors
     /// [`BucketError`] if there is no such property, or it cannot have this value.
@@ -73,12 +78,21 @@ impl BucketSettings {
         let flag = match property {
             "delete_wins" => &mut self.delete_wins,
             "one_life" => &mut self.one_life,
+            "local_decisions" => &mut self.local_decisions,
             _ => return self.change.set(property, value),
         };
         let (property, wanted) = (property.into(), "true or false");
         let invalid = |_| BucketError::Value { property, value: value.into(), wanted };
         *flag = Some(value.parse().map_err(invalid)?);
         Ok(())
+    }
+
+    fn flag(&self, flag: BucketFlag) -> Option<bool> {
+        match flag {
+            BucketFlag::DeleteWins => self.delete_wins,
+            BucketFlag::OneLife => self.one_life,
+            BucketFlag::LocalDecisions => self.local_decisions,
+        }
     }
 
     /// Checks all settings, so that none is stored if one is wrong.
@@ -90,6 +104,9 @@ impl BucketSettings {
         if !view.membership().is_founded() {
             return Ok(());
         }
+        for flag in BucketFlag::ALL.into_iter().filter(|it| self.flag(*it) == Some(true)) {
+            flag.check_level(view.features().level()).map_err(|error| error.to_string())?;
+        }
         let after = view.buckets().preview(&self.change, view.membership().replicas());
         if after.map_err(|error| error.to_string())?.conflict == Conflict::Lww && wins {
             return Err(BucketError::DeleteWinsInLww { bucket: bucket.clone() }.to_string());
@@ -97,17 +114,16 @@ impl BucketSettings {
         Ok(())
     }
 
-    /// Proposes the settings. A `ttl`, `delete_wins`, `one_life`, quota or quorum that the client's
-    /// view has already is left out. But if the settings have no other properties, the first
-    /// choice of a default is recorded, so that no import overrides it.
+    /// Proposes the settings. A `ttl`, [flag](BucketFlag), quota or quorum that the client's view
+    /// has already is left out. But if the settings have no other properties, the first choice of
+    /// a default is recorded, so that no import overrides it.
     ///
     /// # Errors
     /// [`Error`]. Its outcome is unknown if some of the properties are set.
     pub async fn apply(&self, client: &Client) -> Result<(), Error> {
         let (bucket, view) = (&self.change.bucket, client.view());
         let has_own_entries = self.ttl_ms.is_some()
-            || self.delete_wins.is_some()
-            || self.one_life.is_some()
+            || BucketFlag::ALL.into_iter().any(|it| self.flag(it).is_some())
             || self.quota_bytes.is_some()
             || self.quorum.is_some();
         let has_others = !has_own_entries || self.change != BucketChange::new(bucket);
@@ -115,12 +131,13 @@ impl BucketSettings {
         let is_first = |kind| !has_others && !all.is_chosen(bucket, kind);
         let ttl_ms =
             self.ttl_ms.filter(|it| *it != all.ttl_ms(bucket) || is_first(BUCKET_TTL_KIND));
-        let wins = self
-            .delete_wins
-            .filter(|it| *it != all.delete_wins(bucket) || is_first(BUCKET_DELETE_WINS_KIND));
-        let one_life = self
-            .one_life
-            .filter(|it| *it != all.one_life(bucket) || is_first(BUCKET_ONE_LIFE_KIND));
+        let flag_entry = |flag: BucketFlag| {
+            let value = self.flag(flag)?;
+            let can_record = flag.check_level(view.features().level()).is_ok();
+            let is_new =
+                value != all.has_flag(bucket, flag) || (can_record && is_first(flag.kind()));
+            is_new.then(|| flag.to_change(bucket, value))
+        };
         // An import sets a quota last, so the other properties do not show that it was chosen.
         let quota = self
             .quota_bytes
@@ -133,8 +150,9 @@ impl BucketSettings {
             quorum.filter(|it| *it != Quorum::None).map(quorum_entry),
             has_others.then(|| self.change.to_change()),
             ttl_ms.map(|ttl_ms| BucketTtl { bucket: bucket.clone(), ttl_ms }.to_change()),
-            wins.map(|wins| BucketDeleteWins::new(bucket, wins).to_change()),
-            one_life.map(|it| BucketOneLife::new(bucket, it).to_change()),
+            flag_entry(BucketFlag::DeleteWins),
+            flag_entry(BucketFlag::OneLife),
+            flag_entry(BucketFlag::LocalDecisions),
             quota.map(|bytes| BucketQuota::new(bucket, bytes).to_change()),
             quorum.filter(|it| *it == Quorum::None).map(quorum_entry),
         ];

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::{FromArgMatches, Parser, Subcommand};
-use dynkv_client::proto::BucketChange;
+use dynkv_client::proto::{BucketChange, BucketFlag};
 
 use crate::commands;
 use crate::daemon::environment::{ignore_empty_tmpdir, without_empty_variables};
@@ -184,8 +184,9 @@ pub(crate) fn parse(mut args: Vec<OsString>) -> Result<Cli, clap::Error> {
 fn property_with_dashes(error: clap::Error, args: &[OsString]) -> clap::Error {
     let option = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     let property = option.trim_start_matches('-').replace('-', "_");
-    let others = ["ttl", "delete_wins", "one_life", "quorum"];
-    if !BucketChange::PROPERTIES.iter().chain(&others).any(|it| *it == property) {
+    let flags = BucketFlag::ALL.map(BucketFlag::name);
+    let mut names = BucketChange::PROPERTIES.iter().chain(&flags).chain(&["ttl", "quorum"]);
+    if !names.any(|it| *it == property) {
         return error;
     }
     let mut words = args.iter().map(|word| word.to_string_lossy());
@@ -194,7 +195,7 @@ fn property_with_dashes(error: clap::Error, args: &[OsString]) -> clap::Error {
         "" => words.next().filter(|it| !it.starts_with('-') && !it.contains('=')),
         value => Some(value.to_owned().into()),
     };
-    let is_flag = ["delete_wins", "one_life", "require_context"].contains(&&*property);
+    let is_flag = flags.contains(&&*property) || property == "require_context";
     let value = value.unwrap_or(if is_flag { "true" } else { "VALUE" }.into());
     let message = format!("{option} is no option, but a property: write {property}={value}");
     clap::Error::raw(ErrorKind::UnknownArgument, message)

@@ -134,6 +134,7 @@ function keyList() {
         view.bucket.ttl_ms && h("p", {}, `By default, ${bucketTtl(view.bucket)}.`),
         view.bucket.delete_wins && h("p", {}, "A delete wins over concurrent writes."),
         view.bucket.one_life && h("p", {}, "A map has one expiry, and stays deleted."),
+        view.bucket.local_decisions && h("p", {}, "Each region decides conditions alone."),
         view.bucket.quorum !== "none" &&
             h("p", {}, `By default, requests need the quorum ${view.bucket.quorum}.`),
         h(

@@ -316,13 +316,13 @@ pub fn bucket(name: &str, properties: &BucketProperties) -> Value {
     })
 }
 
-/// Like [`bucket`], with `delete_wins`, `one_life`, `quorum`, and the nullable `ttl_ms` and
-/// `quota_bytes`.
+/// Like [`bucket`], with `delete_wins`, `one_life`, `local_decisions`, `quorum`, and the nullable
+/// `ttl_ms` and `quota_bytes`.
 pub fn bucket_with_ttl(name: &str, buckets: &Buckets) -> Value {
     let more = json!({
         "ttl_ms": buckets.ttl_ms(name), "delete_wins": buckets.delete_wins(name),
         "quota_bytes": buckets.quota_bytes(name), "quorum": buckets.quorum(name),
-        "one_life": buckets.one_life(name),
+        "one_life": buckets.one_life(name), "local_decisions": buckets.local_decisions(name),
     });
     merged(bucket(name, buckets.get(name)), more)
 }
@@ -333,6 +333,7 @@ pub fn buckets(found: &BucketNames, properties: &Buckets) -> Vec<Value> {
     let set = properties.iter().map(|(name, _)| name).filter(|name| properties.is_set(name));
     let with_ttl = properties.ttls_ms().chain(properties.quotas()).map(|(name, _)| name);
     let with_flag = properties.with_delete_wins().chain(properties.with_one_life());
+    let with_flag = with_flag.chain(properties.with_local_decisions());
     names.extend(set.chain(with_ttl).chain(with_flag).map(str::to_owned));
     names.extend(properties.quorums().map(|(name, _)| name.to_owned()).filter(|it| !it.is_empty()));
     let has_keys = |name| json!({"has_keys": found.buckets.contains(name)});

@@ -9,9 +9,9 @@ use dynkv_ring::{Change, Layout, Membership};
 use serde::de::IgnoredAny;
 
 use crate::{
-    BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND,
-    BUCKET_TTL_KIND, BucketDeleteWins, BucketError, BucketOneLife, BucketQuorum, BucketQuota,
-    BucketTtl, ChosenQuorums, Conflict, DEFAULT_QUORUM_MIN, DecodeError, Features, Quorum,
+    BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketError, BucketFlag, BucketQuorum,
+    BucketQuota, BucketTtl, ChosenQuorums, Conflict, DEFAULT_QUORUM_MIN, DecodeError, Features,
+    Quorum,
     array::array,
     defaults::{UNCHOSEN, default_quorum},
     frame::{from_cbor, to_cbor},
@@ -327,6 +327,8 @@ pub struct Buckets {
     delete_wins: BTreeMap<String, bool>,
     /// The buckets whose maps have one life.
     one_life: BTreeSet<String>,
+    /// The buckets in which each region decides alone.
+    local_decisions: BTreeSet<String>,
     /// The quotas, in bytes.
     quotas: BTreeMap<String, u64>,
     /// The named quorums.
@@ -380,20 +382,8 @@ impl Buckets {
                     Some(ttl_ms) => buckets.ttls_ms.insert(bucket, ttl_ms),
                     None => buckets.ttls_ms.remove(&bucket),
                 };
-            } else if let Change::Other { kind: BUCKET_DELETE_WINS_KIND, payload } = entry.change()
-                && let Ok(change) = BucketDeleteWins::from_payload(payload)
-            {
-                buckets.choose(&change.bucket, BUCKET_DELETE_WINS_KIND);
-                buckets.delete_wins.insert(change.bucket, change.delete_wins);
-            } else if let Change::Other { kind: BUCKET_ONE_LIFE_KIND, payload } = entry.change()
-                && let Ok(change) = BucketOneLife::from_payload(payload)
-            {
-                buckets.choose(&change.bucket, BUCKET_ONE_LIFE_KIND);
-                if change.one_life {
-                    buckets.one_life.insert(change.bucket);
-                } else {
-                    buckets.one_life.remove(&change.bucket);
-                }
+            } else if let Some((flag, bucket, value)) = BucketFlag::set_by(entry.change()) {
+                buckets.set_flag(flag, bucket, value);
             } else if let Change::Other { kind: BUCKET_QUOTA_KIND, payload } = entry.change()
                 && let Ok(change) = BucketQuota::from_payload(payload)
             {
@@ -405,6 +395,23 @@ impl Buckets {
             }
         }
         buckets
+    }
+
+    fn set_flag(&mut self, flag: BucketFlag, bucket: String, value: bool) {
+        self.choose(&bucket, flag.kind());
+        let with_flag = match flag {
+            BucketFlag::DeleteWins => {
+                self.delete_wins.insert(bucket, value);
+                return;
+            }
+            BucketFlag::OneLife => &mut self.one_life,
+            BucketFlag::LocalDecisions => &mut self.local_decisions,
+        };
+        if value {
+            with_flag.insert(bucket);
+        } else {
+            with_flag.remove(&bucket);
+        }
     }
 
     fn choose(&mut self, bucket: &str, kind: u16) {
@@ -449,7 +456,8 @@ impl Buckets {
         self.quorums.iter().map(|(name, quorum)| (name.as_str(), *quorum))
     }
 
-    /// Whether a delete in `bucket` wins over concurrent writes. [`BucketDeleteWins`] sets it.
+    /// Whether a delete in `bucket` wins over concurrent writes.
+    /// [`BucketDeleteWins`](crate::BucketDeleteWins) sets it.
     pub fn delete_wins(&self, bucket: &str) -> bool {
         // Two nodes may have accepted both properties at the same time.
         self.delete_wins.get(bucket) == Some(&true) && self.get(bucket).conflict != Conflict::Lww
@@ -460,7 +468,8 @@ impl Buckets {
         self.delete_wins.keys().map(String::as_str).filter(|name| self.delete_wins(name))
     }
 
-    /// Whether a map in `bucket` has one expiry, and stays deleted. [`BucketOneLife`] sets it.
+    /// Whether a map in `bucket` has one expiry, and stays deleted.
+    /// [`BucketOneLife`](crate::BucketOneLife) sets it.
     pub fn one_life(&self, bucket: &str) -> bool {
         self.one_life.contains(bucket)
     }
@@ -468,6 +477,26 @@ impl Buckets {
     /// The buckets with [`one_life`](Buckets::one_life), sorted by name.
     pub fn with_one_life(&self) -> impl Iterator<Item = &str> {
         self.one_life.iter().map(String::as_str)
+    }
+
+    /// Whether each region decides the conditional writes of `bucket` alone, if the cluster has
+    /// regions. [`BucketLocalDecisions`](crate::BucketLocalDecisions) sets it.
+    pub fn local_decisions(&self, bucket: &str) -> bool {
+        self.local_decisions.contains(bucket)
+    }
+
+    /// The buckets with [`local_decisions`](Buckets::local_decisions), sorted by name.
+    pub fn with_local_decisions(&self) -> impl Iterator<Item = &str> {
+        self.local_decisions.iter().map(String::as_str)
+    }
+
+    /// Whether `flag` is true in `bucket`.
+    pub fn has_flag(&self, bucket: &str, flag: BucketFlag) -> bool {
+        match flag {
+            BucketFlag::DeleteWins => self.delete_wins(bucket),
+            BucketFlag::OneLife => self.one_life(bucket),
+            BucketFlag::LocalDecisions => self.local_decisions(bucket),
+        }
     }
 
     /// Whether keys of `bucket` may have [`Lives`](crate::Lives): its `delete_wins` was ever set.

@@ -59,6 +59,7 @@ mod expiring;
 mod expiry;
 mod failure;
 mod fetch;
+mod flags;
 mod founding;
 mod frame;
 mod gc;
@@ -75,6 +76,7 @@ mod level;
 mod list_all;
 mod list_many;
 mod load;
+mod local_decisions;
 mod map;
 mod messages;
 mod one_life;
@@ -130,6 +132,7 @@ pub use fetch::{
     FetchPiece, FetchPieceReply, FileSum, NoteBackup, NotedReply, PIECE_BYTES, StoreAside,
     StoresAside, StoresAsideReply, TakeSnapshot, is_snapshot_name, is_store_name, piece_checksum,
 };
+pub use flags::{BucketFlag, FlagNeedsSafety};
 pub use founding::{
     Create, CreateReply, FirstMember, FoundingAccept, FoundingAcceptReply, FoundingPrepare,
     FoundingPrepareReply, FoundingTell, FoundingTellReply,
@@ -160,6 +163,7 @@ pub use level::{BelowFloor, FEATURE_CHANGE_KIND, Feature, Features, Level, Unkno
 pub use list_all::ListAll;
 pub use list_many::{ListMany, ListManyReply, ReplicaListMany, ReplicaListManyReply};
 pub use load::{BucketLoad, BucketLoadReply, BucketRequests, KeyLoad, KeyLoadReply, KeyRequests};
+pub use local_decisions::{BUCKET_LOCAL_DECISIONS_KIND, BucketLocalDecisions};
 pub use map::MapRead;
 pub use messages::{
     Announcement, Get, GetReply, Gossip, GossipReply, Hops, List, ListReply, ListedKey, Metrics,

@@ -12,7 +12,7 @@ use crate::Conflict;
 #[non_exhaustive]
 pub enum BucketError {
     /// The property does not exist.
-    #[error("there is no bucket property '{property}': use one of {}, ttl, delete_wins, one_life, quota, quorum", BucketError::PROPERTIES.join(", "))]
+    #[error("there is no bucket property '{property}': use one of {}, ttl, delete_wins, one_life, local_decisions, quota, quorum", BucketError::PROPERTIES.join(", "))]
     Property {
         /// The unknown name.
         property: String,

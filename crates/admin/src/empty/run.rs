@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 
 use dynkv_client::proto::{
-    BucketChange, BucketDeleteWins, BucketOneLife, BucketQuorum, BucketQuota, BucketTtl, Conflict,
-    FailureCode, Outcome,
+    BucketChange, BucketFlag, BucketQuorum, BucketQuota, BucketTtl, Conflict, FailureCode, Outcome,
 };
 use dynkv_client::ring::Change;
 use dynkv_client::{Client, ClusterView, Error, Fetched};
@@ -171,11 +170,8 @@ fn resetting(view: &ClusterView, bucket: &str) -> Vec<Change> {
     if buckets.ttl_ms(bucket).is_some() {
         changes.push(BucketTtl { bucket: bucket.into(), ttl_ms: None }.to_change());
     }
-    if buckets.delete_wins(bucket) {
-        changes.push(BucketDeleteWins::new(bucket, false).to_change());
-    }
-    if buckets.one_life(bucket) {
-        changes.push(BucketOneLife::new(bucket, false).to_change());
+    for flag in BucketFlag::ALL.into_iter().filter(|it| buckets.has_flag(bucket, *it)) {
+        changes.push(flag.to_change(bucket, false));
     }
     if buckets.quota_bytes(bucket).is_some() {
         changes.push(BucketQuota::new(bucket, None).to_change());

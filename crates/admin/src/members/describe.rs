@@ -1,10 +1,9 @@
 //! Changes of the history, as text and as JSON.
 
 use dynkv_client::proto::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND,
-    BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketOneLife,
-    BucketQuorum, BucketQuota, BucketTtl, Feature, KEEPERS_LIMIT_KIND, REGIONS_READY_KIND,
-    RecoveryChange, Revocation,
+    BUCKET_CHANGE_KIND, BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange,
+    BucketFlag, BucketQuorum, BucketQuota, BucketTtl, Feature, KEEPERS_LIMIT_KIND,
+    REGIONS_READY_KIND, RecoveryChange, Revocation,
 };
 use dynkv_client::ring::{Change, Layout, Member};
 use serde::Serializer;
@@ -98,13 +97,8 @@ fn properties_in(change: &Change) -> Option<(String, Vec<(&'static str, String)>
         let BucketTtl { bucket, ttl_ms } = BucketTtl::from_payload(payload).ok()?;
         return Some((bucket, vec![("ttl", text::ttl(ttl_ms))]));
     }
-    if let Change::Other { kind: BUCKET_DELETE_WINS_KIND, payload } = change {
-        let change = BucketDeleteWins::from_payload(payload).ok()?;
-        return Some((change.bucket, vec![("delete_wins", change.delete_wins.to_string())]));
-    }
-    if let Change::Other { kind: BUCKET_ONE_LIFE_KIND, payload } = change {
-        let change = BucketOneLife::from_payload(payload).ok()?;
-        return Some((change.bucket, vec![("one_life", change.one_life.to_string())]));
+    if let Some((flag, bucket, value)) = BucketFlag::set_by(change) {
+        return Some((bucket, vec![(flag.name(), value.to_string())]));
     }
     if let Change::Other { kind: BUCKET_QUOTA_KIND, payload } = change {
         let change = BucketQuota::from_payload(payload).ok()?;

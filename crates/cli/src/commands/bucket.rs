@@ -8,7 +8,9 @@ use dynkv_admin::bucket::BucketSettings;
 use dynkv_admin::problems::SHORT_GRACE_MS;
 use dynkv_admin::text::quota;
 use dynkv_admin::usage::{self, Accuracy, Overview, overview};
-use dynkv_client::proto::{BucketChange, BucketProperties, Buckets, Lifetime, check_bucket_name};
+use dynkv_client::proto::{
+    BucketChange, BucketFlag, BucketProperties, Buckets, Lifetime, check_bucket_name,
+};
 use dynkv_client::typed::{parse_time, parse_ttl};
 use dynkv_client::{BucketNames, Client, Quorum};
 use dynkv_http::json::{buckets_with_sizes, plain_text};
@@ -57,6 +59,9 @@ enum BucketCommand {
 ///
 /// With one_life=true, a map has one expiry, which a later ttl can also shorten. Its delete or
 /// expiry wins over concurrent changes. Use it for sessions that are maps, and for rate limits.
+///
+/// With local_decisions=true, each region decides conditional writes alone. They then wait for no
+/// other region, but each region can have its own winner.
 ///
 /// With quorum=majority, reads see all acknowledged writes, for every n. With quorum=local, they
 /// see those of their region, and gets and puts wait for no other region. With quorum=remote,
@@ -235,8 +240,7 @@ impl Show {
             let client = self.connection.client().await?;
             let view = client.view();
             let is_named = view.buckets().iter().any(|(name, _)| name == self.bucket)
-                || view.buckets().delete_wins(&self.bucket)
-                || view.buckets().one_life(&self.bucket)
+                || BucketFlag::ALL.iter().any(|it| view.buckets().has_flag(&self.bucket, *it))
                 || view.buckets().quorum(&self.bucket) != view.buckets().quorum("")
                 || view.buckets().quota_bytes(&self.bucket).is_some();
             if !self.json && !is_named && view.buckets().ttl_ms(&self.bucket).is_none() {
@@ -286,9 +290,9 @@ impl List {
     }
 }
 
-/// The table of `dyn bucket list`. It has a column for a quota, a ttl, `delete_wins`, a quorum or
-/// `one_life` only if a bucket has one. Unless the search for keys `is_complete`, any bucket may
-/// have some. With `defaults`, one column has all properties that differ from them.
+/// The table of `dyn bucket list`. It has a column for a quota, a ttl, a quorum or a
+/// [`BucketFlag`] only if a bucket has one. Unless the search for keys `is_complete`, any bucket
+/// may have some. With `defaults`, one column has all properties that differ from them.
 fn table(buckets: &[Value], is_complete: bool, defaults: Option<&BucketProperties>) -> String {
     let is_used = |name: &&str| buckets.iter().any(|it| it[name].is_number() || it[name] == true);
     let used = |name| Some(name).filter(is_used);
@@ -298,6 +302,7 @@ fn table(buckets: &[Value], is_complete: bool, defaults: Option<&BucketPropertie
         BucketChange::PROPERTIES.into_iter().chain(used("ttl_ms")).chain(used("delete_wins"));
     let has_quorum = buckets.iter().any(|it| named_quorum(it).is_some());
     let properties = properties.chain(has_quorum.then_some("quorum")).chain(used("one_life"));
+    let properties = properties.chain(used("local_decisions"));
     let names: Vec<&str> = match defaults.is_some() {
         true => names.chain(["properties"]).collect(),
         false => names.chain(properties).collect(),
@@ -319,6 +324,7 @@ fn table(buckets: &[Value], is_complete: bool, defaults: Option<&BucketPropertie
         "delete_wins",
         "quorum",
         "one_life",
+        "local_decisions",
         "properties",
     ];
     let numbers: Vec<usize> = (0..names.len()).filter(|at| !texts.contains(&names[*at])).collect();
@@ -363,7 +369,7 @@ fn changed_properties(bucket: &Value, defaults: &BucketProperties) -> String {
     let ttl = bucket["ttl_ms"].as_u64().map(|ms| format!("ttl={}", text::ttl(Some(ms))));
     let flag = |name: &str| (bucket[name] == true).then(|| format!("{name}=true"));
     let quorum = named_quorum(bucket).map(|name| format!("quorum={name}"));
-    let more = [ttl, flag("delete_wins"), quorum, flag("one_life")];
+    let more = [ttl, flag("delete_wins"), quorum, flag("one_life"), flag("local_decisions")];
     Vec::from_iter(changed.chain(more.into_iter().flatten())).join(" ")
 }
 
@@ -419,6 +425,9 @@ fn print(bucket: &str, buckets: &Buckets, json: bool) -> Result<Exit, CliError> 
         }
         if buckets.one_life(bucket) {
             output::line("one_life=true")?;
+        }
+        if buckets.local_decisions(bucket) {
+            output::line("local_decisions=true")?;
         }
     }
     Ok(Exit::Ok)

@@ -18,7 +18,7 @@ pub(crate) const OF_QUORUMS: u32 = 4;
 /// Also buckets with `one_life`, and which of their maps have their own lifetime.
 pub(crate) const OF_ONE_LIFE: u32 = 5;
 
-/// Also keys with a life that their bucket does not give them.
+/// Also keys with a life that their bucket does not give them, and buckets with `local_decisions`.
 pub(crate) const LATEST: u32 = 6;
 
 /// The highest format that a key of a cluster with this level can need.

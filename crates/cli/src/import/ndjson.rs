@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Chain, Cursor, Read};
 
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use dynkv_client::Quorum;
-use dynkv_client::proto::{Lifetime, RESERVED_META_PREFIX, parse_dot};
+use dynkv_client::proto::{BucketFlag, Lifetime, RESERVED_META_PREFIX, parse_dot};
 use dynkv_client::typed::{parse_lifetime, parse_ms};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -42,10 +42,13 @@ pub(crate) struct Header {
     pub(crate) ttls_ms: BTreeMap<String, u64>,
     /// The buckets in which a delete wins.
     #[serde(default)]
-    pub(crate) delete_wins: BTreeSet<String>,
+    delete_wins: BTreeSet<String>,
     /// The buckets whose maps have one life.
     #[serde(default)]
-    pub(crate) one_life: BTreeSet<String>,
+    one_life: BTreeSet<String>,
+    /// The buckets in which each region decides alone.
+    #[serde(default)]
+    local_decisions: BTreeSet<String>,
     /// The quotas of buckets.
     #[serde(default)]
     pub(crate) quotas_bytes: BTreeMap<String, u64>,
@@ -70,13 +73,27 @@ impl Header {
         if self.copy_of.is_some() { 0 } else { self.time_ms }
     }
 
+    /// The buckets in which `flag` is true.
+    pub(crate) fn with_flag(&self, flag: BucketFlag) -> &BTreeSet<String> {
+        match flag {
+            BucketFlag::DeleteWins => &self.delete_wins,
+            BucketFlag::OneLife => &self.one_life,
+            BucketFlag::LocalDecisions => &self.local_decisions,
+        }
+    }
+
+    /// The buckets in which a flag is true, once for each such flag.
+    pub(crate) fn with_any_flag(&self) -> impl Iterator<Item = &String> {
+        BucketFlag::ALL.into_iter().flat_map(|flag| self.with_flag(flag))
+    }
+
     /// The header for an import of the bucket `from` into `to`. `from` is `None` if the export has
     /// no entries.
     pub(crate) fn renamed(mut self, from: Option<&str>, to: &str) -> Header {
         let names = self.buckets.iter().filter_map(|properties| properties.get("bucket")?.as_str());
         let names =
             names.chain(self.quotas_bytes.keys().chain(self.quorums.keys()).map(String::as_str));
-        let others = self.ttls_ms.keys().chain(&self.delete_wins).chain(&self.one_life);
+        let others = self.ttls_ms.keys().chain(self.with_any_flag());
         let names: BTreeSet<&str> = names.chain(others.map(String::as_str)).collect();
         let only = names.first().copied().filter(|_| names.len() == 1);
         let from = from.or(only).unwrap_or_default().to_owned();
@@ -85,12 +102,14 @@ impl Header {
         });
         let ttl_ms = self.ttls_ms.get(&from).map(|ttl_ms| (to.to_owned(), *ttl_ms));
         let quota = self.quotas_bytes.get(&from).map(|bytes| (to.to_owned(), *bytes));
+        let renamed = |all: &BTreeSet<String>| all.get(&from).iter().map(|_| to.into()).collect();
         Header {
             quorums: self.quorums.get(&from).map(|it| (to.to_owned(), *it)).into_iter().collect(),
             quotas_bytes: quota.into_iter().collect(),
             ttls_ms: ttl_ms.into_iter().collect(),
-            delete_wins: self.delete_wins.get(&from).map(|_| to.to_owned()).into_iter().collect(),
-            one_life: self.one_life.get(&from).map(|_| to.to_owned()).into_iter().collect(),
+            delete_wins: renamed(&self.delete_wins),
+            one_life: renamed(&self.one_life),
+            local_decisions: renamed(&self.local_decisions),
             origin: self.origin.filter(|_| from == to),
             ..self
         }

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use dynkv_admin::bucket::is_quota_open;
 use dynkv_admin::text::quota;
 use dynkv_client::proto::{
-    BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND, BUCKET_TTL_KIND,
-    BucketChange, BucketDeleteWins, BucketOneLife, BucketQuorum, BucketQuota, BucketTtl,
-    ChosenQuorums, Conflict, FailureCode, are_regions_ready, check_bucket_name,
+    BUCKET_QUORUM_KIND, BUCKET_TTL_KIND, BucketChange, BucketFlag, BucketQuorum, BucketQuota,
+    BucketTtl, ChosenQuorums, Conflict, FailureCode, are_regions_ready, check_bucket_name,
 };
 use dynkv_client::{Client, ClusterView, Error};
 use dynkv_http::json::plain_text;
@@ -60,21 +59,14 @@ pub(crate) async fn set(
             has_changed = true;
         }
     }
-    for bucket in &header.delete_wins {
-        // A dropped bucket may have kept `lww`, which excludes the property.
-        let can_have = view.buckets().get(bucket).conflict != Conflict::Lww;
-        if is_open(bucket, BUCKET_DELETE_WINS_KIND) && can_have {
-            let what = format!("import: delete_wins of bucket {bucket} must be set first");
-            let change = BucketDeleteWins::new(bucket, true).to_change();
-            check(what, client.propose(change, vec![]).await.map(drop))?;
-            has_changed = true;
+    for flag in BucketFlag::ALL {
+        for bucket in header.with_flag(flag) {
+            if is_open(bucket, flag.kind()) && can_have_flag(&view, bucket, flag) {
+                let what = format!("import: {} of bucket {bucket} must be set first", flag.name());
+                check(what, client.propose(flag.to_change(bucket, true), vec![]).await.map(drop))?;
+                has_changed = true;
+            }
         }
-    }
-    for bucket in header.one_life.iter().filter(|it| is_open(it, BUCKET_ONE_LIFE_KIND)) {
-        let what = format!("import: one_life of bucket {bucket} must be set first");
-        let change = BucketOneLife::new(bucket, true).to_change();
-        check(what, client.propose(change, vec![]).await.map(drop))?;
-        has_changed = true;
     }
     for (bucket, quorum) in &header.quorums {
         // Otherwise the keys are imported all the same, with a warning.
@@ -109,6 +101,14 @@ pub(crate) async fn set(
         warn(&bucket, name, here, exported);
     }
     Ok(())
+}
+
+/// Whether the cluster would accept `flag`. Otherwise the keys are imported with a warning.
+fn can_have_flag(view: &ClusterView, bucket: &str, flag: BucketFlag) -> bool {
+    // A dropped bucket may have kept `lww`, which excludes `delete_wins`.
+    let is_excluded =
+        flag == BucketFlag::DeleteWins && view.buckets().get(bucket).conflict == Conflict::Lww;
+    !is_excluded && flag.check_level(view.features().level()).is_ok()
 }
 
 /// Sets the quotas of an export after its keys, because a bucket may have been beyond its quota.
@@ -260,14 +260,12 @@ fn all_differences<'a>(
             quorum.to_string(),
         ));
     }
-    let with_flag = header.delete_wins.iter().chain(&header.one_life).cloned();
-    let named = header.buckets.iter().map(name_of).chain(with_flag);
+    let named = header.buckets.iter().map(name_of).chain(header.with_any_flag().cloned());
     for bucket in named.collect::<BTreeSet<String>>() {
-        for (name, here, exported) in [
-            ("delete_wins", buckets.delete_wins(&bucket), header.delete_wins.contains(&bucket)),
-            ("one_life", buckets.one_life(&bucket), header.one_life.contains(&bucket)),
-        ] {
-            all.push((bucket.clone(), name, here.to_string(), exported.to_string()));
+        for flag in BucketFlag::ALL {
+            let here = buckets.has_flag(&bucket, flag);
+            let exported = header.with_flag(flag).contains(&bucket);
+            all.push((bucket.clone(), flag.name(), here.to_string(), exported.to_string()));
         }
     }
     all.retain(|(_, _, here, exported)| here != exported);

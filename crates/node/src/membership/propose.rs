@@ -5,12 +5,12 @@ use std::{pin::pin, time::Duration};
 use bytes::Bytes;
 use dynkv_net::Expect;
 use dynkv_proto::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND,
-    BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, Blob, BucketChange, BucketDeleteWins, BucketError,
-    BucketOneLife, BucketQuorum, BucketQuota, BucketTtl, Conflict, Digest, FEATURE_CHANGE_KIND,
-    Failure, FailureCode, HISTORY_FILL_OF_BUCKETS, Lifetime, NodeInfo, Propose, ProposeReply,
-    RECOVERY_CHANGE_KIND, REVOCATION_CHANGE_KIND, RecoveryChange, Revocation, check_bucket_name,
-    history_fill,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_LOCAL_DECISIONS_KIND, BUCKET_ONE_LIFE_KIND,
+    BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, Blob, BucketChange, BucketDeleteWins,
+    BucketError, BucketFlag, BucketLocalDecisions, BucketOneLife, BucketQuorum, BucketQuota,
+    BucketTtl, Conflict, Digest, FEATURE_CHANGE_KIND, Failure, FailureCode,
+    HISTORY_FILL_OF_BUCKETS, Lifetime, NodeInfo, Propose, ProposeReply, RECOVERY_CHANGE_KIND,
+    REVOCATION_CHANGE_KIND, RecoveryChange, Revocation, check_bucket_name, history_fill,
 };
 use dynkv_ring::{Change, Entry, Layout, Plan};
 use dynkv_vclock::HybridTime;
@@ -218,6 +218,9 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
         [Change::Other { kind: BUCKET_ONE_LIFE_KIND, payload }] => {
             check_one_life(payload).map_err(|error| invalid(error.to_string()))
         }
+        [Change::Other { kind: BUCKET_LOCAL_DECISIONS_KIND, payload }] => {
+            check_local_decisions(view, payload).map_err(|error| invalid(error.to_string()))
+        }
         [Change::Other { kind: BUCKET_QUOTA_KIND, payload }] => {
             check_quota(payload).map_err(|error| invalid(error.to_string()))
         }
@@ -235,11 +238,12 @@ fn check(core: &Core, view: &View, changes: &[Change]) -> Result<(), Failure> {
 
 /// Keeps the last part of the history for members, disks, features and revocations.
 fn check_room(view: &View, changes: &[Change]) -> Result<(), Failure> {
-    const OF_BUCKETS: [u16; 6] = [
+    const OF_BUCKETS: [u16; 7] = [
         BUCKET_CHANGE_KIND,
         BUCKET_TTL_KIND,
         BUCKET_DELETE_WINS_KIND,
         BUCKET_ONE_LIFE_KIND,
+        BUCKET_LOCAL_DECISIONS_KIND,
         BUCKET_QUOTA_KIND,
         BUCKET_QUORUM_KIND,
     ];
@@ -283,6 +287,11 @@ fn check_delete_wins(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::err
 
 fn check_one_life(payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
     Ok(check_bucket_name(&BucketOneLife::from_payload(payload)?.bucket)?)
+}
+
+fn check_local_decisions(view: &View, payload: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
+    BucketFlag::LocalDecisions.check_level(view.features.level())?;
+    Ok(check_bucket_name(&BucketLocalDecisions::from_payload(payload)?.bucket)?)
 }
 
 /// A revocation must not reach far into the future. Otherwise not even the CA could issue a working
@@ -334,6 +343,7 @@ fn check_members(core: &Core, view: &View, changes: &[Change]) -> Result<(), Fai
                     | BUCKET_TTL_KIND
                     | BUCKET_DELETE_WINS_KIND
                     | BUCKET_ONE_LIFE_KIND
+                    | BUCKET_LOCAL_DECISIONS_KIND
                     | BUCKET_QUOTA_KIND
                     | BUCKET_QUORUM_KIND
                     | FEATURE_CHANGE_KIND

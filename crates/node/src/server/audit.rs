@@ -4,11 +4,12 @@ use std::fmt::Debug;
 
 use dynkv_net::{AUDIT_TARGET, Responder};
 use dynkv_proto::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND,
-    BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins, BucketOneLife,
-    BucketQuorum, BucketQuota, BucketTtl, Create, CreateSnapshot, DrainHints, FEATURE_CHANGE_KIND,
-    Failure, Feature, Frame, LimitTransfers, Message, Outcome, Propose, RecoveryChange, Repair,
-    Restore, Revocation, SetBackgroundShare, Verify, kinds,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_LOCAL_DECISIONS_KIND, BUCKET_ONE_LIFE_KIND,
+    BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, BucketChange, BucketDeleteWins,
+    BucketLocalDecisions, BucketOneLife, BucketQuorum, BucketQuota, BucketTtl, Create,
+    CreateSnapshot, DrainHints, FEATURE_CHANGE_KIND, Failure, Feature, Frame, LimitTransfers,
+    Message, Outcome, Propose, RecoveryChange, Repair, Restore, Revocation, SetBackgroundShare,
+    Verify, kinds,
 };
 use dynkv_ring::{Change, Entry};
 
@@ -80,6 +81,9 @@ fn of_change(change: &Change) -> String {
         }
         Change::Other { kind: BUCKET_ONE_LIFE_KIND, payload } => {
             BucketOneLife::from_payload(payload).ok().map(|change| format!("{change:?}"))
+        }
+        Change::Other { kind: BUCKET_LOCAL_DECISIONS_KIND, payload } => {
+            BucketLocalDecisions::from_payload(payload).ok().map(|change| format!("{change:?}"))
         }
         Change::Other { kind: BUCKET_QUOTA_KIND, payload } => {
             BucketQuota::from_payload(payload).ok().map(|quota| format!("{quota:?}"))

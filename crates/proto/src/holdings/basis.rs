@@ -9,9 +9,9 @@ use dynkv_ring::{Change, History};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::{
-    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_ONE_LIFE_KIND, BUCKET_QUORUM_KIND,
-    BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, Buckets, Digest, Quorum, REVOCATION_CHANGE_KIND,
-    array::array, frame::to_cbor,
+    BUCKET_CHANGE_KIND, BUCKET_DELETE_WINS_KIND, BUCKET_LOCAL_DECISIONS_KIND, BUCKET_ONE_LIFE_KIND,
+    BUCKET_QUORUM_KIND, BUCKET_QUOTA_KIND, BUCKET_TTL_KIND, Buckets, Digest, Quorum,
+    REVOCATION_CHANGE_KIND, array::array, frame::to_cbor,
 };
 
 array! {
@@ -64,9 +64,10 @@ impl Basis {
 
 /// A kind of a later release counts, too.
 fn may_move_data(change: &Change) -> bool {
-    const HARMLESS: [u16; 7] = [
+    const HARMLESS: [u16; 8] = [
         BUCKET_CHANGE_KIND,
         BUCKET_DELETE_WINS_KIND,
+        BUCKET_LOCAL_DECISIONS_KIND,
         BUCKET_ONE_LIFE_KIND,
         BUCKET_QUORUM_KIND,
         BUCKET_QUOTA_KIND,

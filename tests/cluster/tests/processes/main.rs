@@ -38,6 +38,7 @@ mod import_memory;
 mod import_redis;
 mod import_rows;
 mod load;
+mod local_decisions;
 mod lost_disks;
 mod machines;
 mod membership;

@@ -485,6 +485,7 @@ fn messages_keep_their_numbers_and_bytes() {
     part(&mut pins, "tally", VersionHeader::new(&dot, &tally));
     part(&mut pins, "BucketQuota", BucketQuota::new("b", Some(5)));
     part(&mut pins, "BucketDeleteWins", BucketDeleteWins::new("b", true));
+    part(&mut pins, "BucketLocalDecisions", BucketLocalDecisions::new("b", true));
     let token = ContextToken::blind(dynkv_ring::Position(0));
     let read = MapRead { token, live: vec![(Actor(1, 2), 3, "f".into())] };
     pins.bytes("Replaced", &read.replacing(&["f".into()].into()).encode());
@@ -589,6 +590,7 @@ fn messages_keep_their_numbers_and_bytes() {
     message(&mut pins, "DeleteSnapshot", DeleteSnapshot::new("s".into(), Some(1), true));
     message(&mut pins, "DeleteSnapshotReply", DeleteSnapshotReply::new(Some(1)));
     pins.text("BUCKET_DELETE_WINS_KIND", BUCKET_DELETE_WINS_KIND);
+    pins.text("BUCKET_LOCAL_DECISIONS_KIND", BUCKET_LOCAL_DECISIONS_KIND);
     pins.text("BUCKET_TTL_KIND", BUCKET_TTL_KIND);
     pins.text("BUCKET_CHANGE_KIND", BUCKET_CHANGE_KIND);
     pins.text("FEATURE_CHANGE_KIND", FEATURE_CHANGE_KIND);

@@ -3,7 +3,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use dynkv_client::{Client, Error, ReplaceError};
-use dynkv_proto::{Feature, Level};
+use dynkv_proto::{BucketLocalDecisions, Feature, Level};
 use dynkv_sim::{
     disk::{Sickness, Speed},
     regions::{self, EAST, ROUND_TRIP, WEST},
@@ -247,5 +247,33 @@ fn higher_quorums_wait_for_the_level() {
         assert_eq!(client.refresh().await.unwrap().buckets().get("b").w, 3);
         (0..3).for_each(|node| world.kill(node));
         assert!(client.put("b", "k", "v").await.is_err());
+    });
+}
+
+#[test]
+fn local_decisions_wait_for_the_level() {
+    simulate(async {
+        let mut world = World::new(1, 3);
+        world.hosts.iter_mut().for_each(|host| host.level = Level::FLOOR);
+        world.create_cluster(16, 3, 0).await;
+        for node in 0..3 {
+            world.stop(node).await;
+            world.hosts[node].level = Level::SAFETY;
+            world.start(node);
+        }
+        sleep(10 * SECOND).await;
+        let client = world.client(5 * SECOND).await;
+        let change = BucketLocalDecisions::new("b", true).to_change();
+        let refused = client.propose(change.clone(), Vec::new()).await.unwrap_err();
+        assert!(refused.to_string().contains("`dyn cluster enable safety`"), "{refused}");
+
+        let safety = Feature::from_number(Level::SAFETY.0).unwrap();
+        client.propose(safety.to_change(), Vec::new()).await.unwrap();
+        sleep(10 * SECOND).await;
+        client.propose(change, Vec::new()).await.unwrap();
+        sleep(10 * SECOND).await;
+        let view = client.refresh().await.unwrap();
+        assert!(view.buckets().local_decisions("b"));
+        assert!(!view.buckets().local_decisions("other"));
     });
 }

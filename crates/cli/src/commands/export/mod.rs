@@ -193,6 +193,11 @@ fn header(source: Value, buckets: &Buckets, chosen: &[String]) -> Value {
     if !one_life.is_empty() {
         (format, rest["one_life"]) = (format::OF_ONE_LIFE, one_life.into());
     }
+    let local: Vec<&str> = buckets.with_local_decisions().filter(|it| is_chosen(it)).collect();
+    if !local.is_empty() {
+        format = format::LATEST;
+        rest["local_decisions"] = local.into();
+    }
     json::merged(json::merged(json!({"dynkv_export": format}), source), rest)
 }
 
