@@ -16,7 +16,7 @@ use super::{Entry, Item, ItemError, Items, Target, Version};
 pub(crate) enum Opened {
     Ndjson {
         reader: Box<dyn BufRead + Send>,
-        header: Option<Header>,
+        header: Option<Box<Header>>,
         /// The bytes read of a compressed file.
         packed_bytes: Option<Arc<AtomicU64>>,
     },
@@ -103,6 +103,7 @@ impl Content {
             return Ok(Content::Rows(Box::new(text)));
         }
         let (header, rest) = read_header(text)?;
+        let header = header.map(Box::new);
         let packed_bytes = is_packed.then_some(count);
         Ok(Content::Entries(Opened::Ndjson { reader: Box::new(rest), header, packed_bytes }))
     }
@@ -122,7 +123,7 @@ impl Opened {
     /// The buckets of an export with their properties. `None` if the source is no export.
     pub(crate) fn header(&self) -> Option<&Header> {
         match self {
-            Opened::Ndjson { header, .. } => header.as_ref(),
+            Opened::Ndjson { header, .. } => header.as_deref(),
             Opened::Tree(_) => None,
         }
     }
@@ -133,7 +134,7 @@ impl Opened {
             return Ok(self);
         };
         let (exported, rest) = first_bucket(reader)?;
-        let header = Some(header.renamed(exported.as_deref(), bucket));
+        let header = Some(Box::new(header.renamed(exported.as_deref(), bucket)));
         Ok(Opened::Ndjson { reader: Box::new(rest), header, packed_bytes })
     }
 
