@@ -3,21 +3,24 @@
 
 import argparse
 import json
+import ssl
 import subprocess
 import tempfile
 import time
+import uuid
 from collections.abc import Callable
 from contextlib import closing
+from http.client import HTTPSConnection
 from pathlib import Path
 
-from cluster import NODES, RELEASE, Cluster, build, released_sources, wait
+from cluster import NODES, RELEASE, WAIT_S, Cluster, build, expect, released_sources, wait
 from nodes import ROOT
 from port import Port
 
 # The stores remember their addresses. No test listens on this one.
 HOST = "127.0.0.77"
 # The fixture that the checkout writes when it has raised the format.
-CHECKOUT = "format-8"
+CHECKOUT = "format-9"
 
 
 def write(cluster: Cluster, name: str, count: int) -> list[str]:
@@ -124,6 +127,21 @@ def write_lives(cluster: Cluster, name: str) -> list[str]:
     return [own, default, ended]
 
 
+def write_safety(cluster: Cluster) -> list[str]:
+    """Writes optional lives, the mark of a repeated put, and a property. Returns their keys."""
+    cluster.run("bucket set regional local_decisions=true")
+    cluster.run("bucket set redis-4 w=3 grace_ms=3153600000000")
+    port = Port(cluster, NODES)
+    port.run("SELECT 4", "SET string kept", "SET ended gone", "DEL ended", "HSET hash user ada")
+    token = cluster.run("cert token repeater --role writer --ca ca").strip()
+    headers = {"Authorization": f"Bearer {token}", "Idempotency-Key": str(uuid.uuid4())}
+    tls = ssl.create_default_context(cafile=cluster.folder / "ca" / "ca.pem")
+    with closing(HTTPSConnection(cluster.gateways["n3"], timeout=WAIT_S, context=tls)) as gateway:
+        gateway.request("PUT", "/v1/kv/plain/repeated?blind&w=3", "once", headers)
+        expect("the class of the repeated put's status", gateway.getresponse().status // 100, 2)
+    return ["redis-4/string", "redis-4/ended", "redis-4/hash", "plain/repeated"]
+
+
 def is_hollow(cluster: Cluster, key: str) -> bool:
     """Whether all running nodes have freed the value of a key, in records and in hints."""
     located = json.loads(cluster.run(f"ring locate {key} --versions --json", codes=(0, 5)))
@@ -139,7 +157,7 @@ def revoke(cluster: Cluster) -> None:
 
 
 def recover(cluster: Cluster) -> None:
-    """Restores the cluster, gives up two disks, and lets one of them return."""
+    """Restores the cluster, lets a lost disk return, and gives up two disks."""
 
     def replace(nodes: list[str], make: Callable[[str], object], old: str) -> None:
         for node in nodes:
@@ -149,18 +167,23 @@ def recover(cluster: Cluster) -> None:
         for node in nodes:
             cluster.start(node, cluster.dyn)
 
+    def lose_two_disks(old: str) -> None:
+        replace(["n3", "n4"], lambda _: None, old)
+        wait("the alarm", lambda: "n3 n4" in cluster.run("diag --json", codes=tuple(range(8))))
+
     cluster.run("snapshot create s")
     restore = "snapshot restore {0}.a.old/snapshots/s.{0}.snapshot --data-dir data-{0}"
     replace(NODES[:4], lambda node: cluster.run(f"{restore.format(node)} --whole-cluster"), "a")
-    replace(["n3", "n4"], lambda _: None, "b")
-    wait("the alarm", lambda: "n3 n4" in cluster.run("diag --json", codes=tuple(range(8))))
-    cluster.run("cluster accept-loss n3 n4")
-    cluster.run("node removable n3 --wait")
+    lose_two_disks("b")
     replace(["n3"], lambda _: (cluster.folder / "n3.b.old").rename(cluster.folder / "data-n3"), "c")
     cluster.run("node removable n3 --wait")
+    # Last, because a disk that was given up cannot return.
+    lose_two_disks("d")
+    cluster.run("cluster accept-loss n3 n4")
+    cluster.run("node removable n3 --wait")
 
 
-def fill(cluster: Cluster) -> None:
+def fill(cluster: Cluster, has_safety: bool) -> None:
     """Four nodes found a cluster, n5 joins, and n2 misses the last writes."""
 
     def save(name: str, text: str) -> None:
@@ -219,6 +242,8 @@ def fill(cluster: Cluster) -> None:
     wait("hollow versions", lambda: is_hollow(cluster, "plain/expired-hinted"))
     keys += write_redis(cluster, "hinted")
     keys += write_lives(cluster, "hinted")
+    if has_safety:
+        keys += write_safety(cluster)
     cluster.run(f"counter add {sums[1]} 1 -w 3")
     save("keys.json", json.dumps([cluster.get(key) for key in keys]))
     save("hints.json", cluster.run("hints list --json", codes=(0, 5)))
@@ -247,7 +272,7 @@ def main() -> None:
     out = ROOT / "tests" / "cluster" / "fixtures" / f"{args.name}.tar.gz"
     with tempfile.TemporaryDirectory() as folder:
         with closing(Cluster(dyn, Path(folder), HOST)) as cluster:
-            fill(cluster)
+            fill(cluster, has_safety=not is_release)
             if is_release:
                 fill_dev(cluster)
         options = ["--sparse", "--numeric-owner", "--exclude=*.log", "--exclude=*.out"]

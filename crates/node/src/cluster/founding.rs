@@ -281,10 +281,13 @@ impl Cluster {
     /// Makes `history` the first one of this node. The caller holds the lock on the history.
     async fn enter(&self, history: History) -> Result<(), StorageError> {
         let history_bytes = history.to_bytes().into();
+        let view = View::new(history);
+        // First, so that a failure leaves the store as it was. The founding is decided already.
+        self.raise_format(&view)?;
         let stored = vec![(Space::Meta, HISTORY, Some(history_bytes)), (Space::Meta, RECORD, None)];
         write_durably(&*self.storage, stored).await?;
         *self.record.lock() = Record::default();
-        self.publish(View::new(history));
+        self.publish(view);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! What a node knows about its cluster.
 
 use std::sync::{
-    Arc, OnceLock,
+    Arc, OnceLock, Weak,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -25,6 +25,7 @@ use crate::{
     },
     partitions::Partitions,
     support::{
+        data_dir::DataDir,
         notify::{ChangeListener, ChangeNotifier},
         storage::{Space, Storage, StorageError, write_durably},
     },
@@ -100,6 +101,8 @@ pub(crate) struct Cluster {
     refused: OnceLock<NotServing>,
     /// Follows the revocations in the history.
     revocations: OnceLock<Arc<RevocationList>>,
+    /// Its format follows the level. Weak, so that the node alone keeps the directory locked.
+    data_dir: OnceLock<Weak<Mutex<Option<DataDir>>>>,
     /// Set once an unknown feature is enabled.
     pub(crate) outdated: tokio::sync::SetOnce<()>,
     /// Whether this node's disk is admitted, so that it may store records.
@@ -147,6 +150,7 @@ impl Cluster {
             changed,
             refused: OnceLock::new(),
             revocations: OnceLock::new(),
+            data_dir: OnceLock::new(),
             outdated: tokio::sync::SetOnce::new(),
             admitted,
             awaits_hosts: AtomicBool::new(awaits_hosts),
@@ -162,6 +166,23 @@ impl Cluster {
     /// Adds the revocations of the history to `list`, now and whenever the history grows.
     pub(crate) fn enforce(&self, list: Arc<RevocationList>) {
         self.revocations.get_or_init(|| list).learn(&self.view().history);
+    }
+
+    /// Raises the format of `data_dir` to that of the level, now and whenever the level rises.
+    pub(crate) fn maintain_format_of(
+        &self,
+        data_dir: &Arc<Mutex<Option<DataDir>>>,
+    ) -> Result<(), StorageError> {
+        self.data_dir.get_or_init(|| Arc::downgrade(data_dir));
+        self.raise_format(&self.view())
+    }
+
+    /// Gives the data directory, if there is one, the format that the level of `view` needs.
+    pub(super) fn raise_format(&self, view: &View) -> Result<(), StorageError> {
+        let Some(data_dir) = self.data_dir.get().and_then(Weak::upgrade) else { return Ok(()) };
+        let Some(data_dir) = &mut *data_dir.lock() else { return Ok(()) };
+        let raised = data_dir.raise_format(view.features.level());
+        raised.map_err(|error| StorageError::Failed { reason: error.to_string() })
     }
 
     /// The current view.
@@ -271,11 +292,15 @@ impl Cluster {
             return Ok(false);
         }
         stored.store(&*self.storage, &view, &history).await.map_err(HistoryError::from)?;
-        self.publish(view.follow(history));
+        let grown = view.follow(history);
+        // After the history, so that a level that was not stored leaves the way back open. If the
+        // node crashes in between, its next start raises the format.
+        self.raise_format(&grown).map_err(HistoryError::from)?;
+        self.publish(grown);
         Ok(true)
     }
 
-    /// Replaces the view. Its history must be on disk.
+    /// Replaces the view. Its history, and the format for its level, must be on disk.
     pub(super) fn publish(&self, view: View) {
         tracing::info!(view = %view.digest, entries = view.history.len(), "the membership history has grown");
         self.removed.lock().taken.add(&view.history);

@@ -8,7 +8,10 @@ use dynkv_ring::{Change, Entry, Founding, FoundingId, History, Member, Partition
 
 use crate::{
     cluster::*,
-    support::storage::{MemoryStorage, Space, write_durably},
+    support::{
+        data_dir::DataDir,
+        storage::{MemoryStorage, Space, write_durably},
+    },
 };
 
 pub(crate) fn info(id: &str, boot: u64, disk: u64, address: &str) -> NodeInfo {
@@ -114,6 +117,28 @@ async fn cluster_below_the_floor_is_not_entered() {
         assert!(failure.message.contains("not enabled: one_life."), "{failure}");
     }
     assert_eq!(cluster.founding(), None);
+}
+
+#[tokio::test]
+async fn level_is_not_used_before_its_format_is_stored() {
+    let me = info("n1", 1, 1, "a:1");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let data_dir = DataDir::open(dir.path(), "test", me.id, 1).expect("a new directory");
+    let data_dir = Arc::new(parking_lot::Mutex::new(Some(data_dir)));
+    let format = || data_dir.lock().as_ref().map(|it| it.identity().format);
+    let cluster = load(&Arc::default(), me.clone());
+    cluster.maintain_format_of(&data_dir).expect("it is stored");
+    cluster.learn(me.id, founded_at(7, Level::FLOOR)).await.expect("it is stored");
+
+    let with_safety = founded_at(7, Level::SAFETY);
+    let obstacle = dir.path().join("node.json.new");
+    std::fs::create_dir(&obstacle).expect("a new folder");
+    assert!(matches!(cluster.merge_history(&with_safety).await, Err(HistoryError::Storage(_))));
+    assert_eq!((cluster.view().features.level(), format()), (Level::FLOOR, Some(8)));
+
+    std::fs::remove_dir(obstacle).expect("an empty folder");
+    cluster.merge_history(&with_safety).await.expect("it is stored");
+    assert_eq!((cluster.view().features.level(), format()), (Level::SAFETY, Some(9)));
 }
 
 fn attempt(number: u64) -> Round {

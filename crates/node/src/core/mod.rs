@@ -70,7 +70,7 @@ pub(crate) struct Core {
     pub(crate) neighbours: Mutex<Vec<NodeId>>,
     /// The last field, because fields are dropped in order, and the store must be closed before the
     /// lock on the directory is released. `None` after an orderly stop.
-    pub(crate) data_dir: Mutex<Option<DataDir>>,
+    pub(crate) data_dir: Arc<Mutex<Option<DataDir>>>,
 }
 
 impl Core {

@@ -90,6 +90,8 @@ fn load_core(
     {
         cluster.set_lost_founding(lost);
     }
+    let data_dir = Arc::new(Mutex::new(data_dir));
+    cluster.maintain_format_of(&data_dir)?;
     let partitions = cluster.partitions.clone();
     let gossip = Arc::new(GossipState::new(cluster.clone(), &env, metrics.clone()));
     let hints = Arc::new(Hints::load(storage.clone(), metrics.clone(), hint_bytes_max)?);
@@ -124,7 +126,7 @@ fn load_core(
         neighbours: Default::default(),
         renewal_failed: Mutex::new(false),
         settings_error: Mutex::new(None),
-        data_dir: Mutex::new(data_dir),
+        data_dir,
     }))
 }
 

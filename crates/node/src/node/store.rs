@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use dynkv_proto::Level;
+
 use crate::{
     cluster::{self, LoadError, disk, torn},
     migration::Migration,
@@ -38,7 +40,7 @@ pub(super) async fn prepare_store(
     if let Some(Migration { cause, .. }) = Migration::of(&storage)? {
         return Err(StartError::Migration { path: data_dir.path().into(), cause });
     }
-    data_dir.raise_format()?;
+    data_dir.raise_format(Level::FLOOR)?;
     if disk::is_old(&storage).map_err(LoadError::from)? {
         let carried = cluster::carried_over(&storage).map_err(LoadError::from)?;
         storage.close();
@@ -71,7 +73,7 @@ pub async fn migrate_store(path: &Path) -> Result<Vec<String>, StartError> {
     torn::note(&data_dir.store(), data_dir.boot, &storage).await.map_err(LoadError::from)?;
     let Some(Migration { cause, writes }) = Migration::of(&storage)? else { return Ok(Vec::new()) };
     // First, so that no version opens the store that would misread it.
-    data_dir.raise_format()?;
+    data_dir.raise_format(Level::FLOOR)?;
     write_durably(&storage, writes).await.map_err(LoadError::from)?;
     Ok(cause.missing)
 }

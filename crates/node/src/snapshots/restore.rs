@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dynkv_proto::{Features, Recoveries, RecoveryChange, Revocation, Revocations};
+use dynkv_proto::{Features, Level, Recoveries, RecoveryChange, Revocation, Revocations};
 use dynkv_ring::{Change, Entry, FoundingId, History, NodeId};
 use thiserror::Error;
 
@@ -205,7 +205,7 @@ fn restore(
         (identity.node, identity.disk) = (node.to_string(), env.random().max(1));
     }
     let set = Some(reader.header.set).filter(|set| *set != 0);
-    identity.format = data_dir::FORMAT;
+    identity.raise_format(Level::FLOOR);
     let mut restored = Restored {
         node: identity.node.clone(),
         time_ms: reader.header.time_ms,

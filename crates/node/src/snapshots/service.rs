@@ -165,7 +165,7 @@ impl SnapshotService {
             .check_space(Purpose::NewValue)
             .map_err(|problem| refused(FailureCode::Storage, problem))?;
         let identity = core.data_dir.lock().as_ref().map(|dir| dir.identity().clone());
-        let identity = identity.ok_or_else(|| refused(FailureCode::Storage, NO_DISK))?;
+        let mut identity = identity.ok_or_else(|| refused(FailureCode::Storage, NO_DISK))?;
         let shelf = self.shelf()?;
         let (directory, [path, former_path]) = (shelf.folder(), shelf.files_of(&request.name));
         let time_ms = core.env.wall_ms();
@@ -201,6 +201,8 @@ impl SnapshotService {
         // Checked after the view was opened, so that nothing was written in between.
         let frozen = frozen.is_some_and(|frozen| !frozen.is_over());
         let cluster = core.cluster.view();
+        // The level may have risen since the identity was read.
+        identity.raise_format(cluster.features.level());
         let has_all = cluster.membership.members().all(|it| request.frozen.contains(&it.member.id));
         // A disk that is not admitted lacks the data of its node.
         let is_part = frozen && core.cluster.is_admitted();

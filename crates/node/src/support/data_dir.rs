@@ -16,7 +16,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use dynkv_proto::is_store_name;
+use dynkv_proto::{Level, is_store_name};
 use dynkv_ring::{FoundingId, NodeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -29,8 +29,12 @@ use crate::{
     },
 };
 
-/// The format of a directory after this version has run a node on it, or written its store.
-pub(crate) const FORMAT: u32 = 8;
+/// The highest format that this version knows. A directory gets it with [`Level::SAFETY`].
+pub(crate) const FORMAT: u32 = 9;
+
+/// The lowest format of a directory after this version has run a node on it, or written its store.
+/// The last release opens it.
+const FORMAT_OF_FLOOR: u32 = 8;
 
 /// The folders of a conversion begin with this.
 const CONVERTING: &str = "store.converting-";
@@ -149,6 +153,14 @@ pub(crate) struct Identity {
     unknown: serde_json::Map<String, serde_json::Value>,
 }
 
+impl Identity {
+    /// Raises the format to the one that the data of `level` needs. Never lowers it.
+    pub(crate) fn raise_format(&mut self, level: Level) {
+        let needed = if level >= Level::SAFETY { FORMAT } else { FORMAT_OF_FLOOR };
+        self.format = self.format.max(needed);
+    }
+}
+
 /// A locked data directory. Dropping the value releases the lock.
 #[derive(Debug)]
 pub(crate) struct DataDir {
@@ -211,7 +223,7 @@ impl DataDir {
                     return Err(DataDirError::Damaged { path: identity_path, reason });
                 }
                 Identity {
-                    format: FORMAT,
+                    format: FORMAT_OF_FLOOR,
                     cluster: cluster.into(),
                     node: node.to_string(),
                     disk: new_disk,
@@ -273,7 +285,7 @@ impl DataDir {
         let kept = self.path.join(format!("store.damaged-{:016x}-{}", self.disk, self.boot));
         self.disk = new_disk.unwrap_or(self.disk);
         self.identity.disk = self.disk;
-        self.identity.format = FORMAT;
+        self.identity.raise_format(Level::FLOOR);
         // The identity is written first: a store that lacks writes must never have the old id.
         write_identity(&self.path, &self.identity)?;
         self.swap(rebuilt, &kept)?;
@@ -314,7 +326,7 @@ impl DataDir {
 
     /// Puts the converted store in the place of the store, and deletes that.
     pub(crate) fn end_conversion(&mut self) -> Result<(), DataDirError> {
-        self.raise_format()?;
+        self.raise_format(Level::FLOOR)?;
         self.swap(&self.converting(self.boot), &self.converting(0))?;
         self.remove_copies()
     }
@@ -365,9 +377,11 @@ impl DataDir {
         self.update(Identity { disk, ..self.identity.clone() })
     }
 
-    /// Keeps versions that know only earlier formats from opening the directory.
-    pub(crate) fn raise_format(&mut self) -> Result<(), DataDirError> {
-        self.update(Identity { format: FORMAT, ..self.identity.clone() })
+    /// Keeps versions that would misread the data of `level` from opening the directory.
+    pub(crate) fn raise_format(&mut self, level: Level) -> Result<(), DataDirError> {
+        let mut identity = self.identity.clone();
+        identity.raise_format(level);
+        self.update(identity)
     }
 
     /// Adopts `identity` only once it is on the disk, so that a failed write is repeated.
@@ -565,15 +579,24 @@ mod tests {
         assert!(matches!(open(dir.path(), "other", "n1"), Err(DataDirError::OtherCluster { .. })));
 
         let file = dir.path().join("node.json");
-        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 8", "\"format\": 9");
+        let newer = fs::read_to_string(&file).unwrap().replace("\"format\": 8", "\"format\": 10");
         fs::write(&file, &newer).unwrap();
         fs::remove_file(dir.path().join("lock")).unwrap();
-        assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Format { found: 9, .. })));
+        assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Format { found: 10, .. })));
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
         assert_eq!(fs::read_to_string(&file).unwrap(), newer);
         fs::write(&file, "{").unwrap();
         assert!(matches!(open(dir.path(), "c", "n1"), Err(DataDirError::Damaged { .. })));
         assert_eq!(fs::read_to_string(&file).unwrap(), "{");
+    }
+
+    #[test]
+    fn format_rises_with_safety_and_never_falls() {
+        let dir = tempfile::tempdir().unwrap();
+        for (level, format) in [(Level::FLOOR, 8), (Level::SAFETY, 9), (Level::FLOOR, 9)] {
+            open(dir.path(), "c", "n1").unwrap().raise_format(level).unwrap();
+            assert_eq!(open(dir.path(), "c", "n1").unwrap().identity().format, format);
+        }
     }
 
     #[test]

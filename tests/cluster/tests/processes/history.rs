@@ -100,7 +100,7 @@ fn changes_are_stored_beside_the_base() {
     }
     assert_eq!(base(&fleet), before);
     let identity = fs::read(fleet.path("data-n1/node.json")).unwrap();
-    assert_eq!(serde_json::from_slice::<Value>(&identity).unwrap()["format"], 8);
+    assert_eq!(serde_json::from_slice::<Value>(&identity).unwrap()["format"], 9);
 
     // Without the other nodes, n1 has only its own store to learn from.
     (1..3).for_each(|node| fleet.kill(node));

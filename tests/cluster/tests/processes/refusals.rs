@@ -67,8 +67,8 @@ fn node_start_refuses_foreign_data_and_taken_ports() {
     let described = fleet.path("data-n1/node.json");
     let text = std::fs::read_to_string(&described).unwrap();
     assert!(text.contains("\"format\": 8"), "{text}");
-    std::fs::write(&described, text.replace("\"format\": 8", "\"format\": 9")).unwrap();
-    start(&fleet, "n1", "data-n1", any).fails(3, "has format 9, and dynkv");
+    std::fs::write(&described, text.replace("\"format\": 8", "\"format\": 10")).unwrap();
+    start(&fleet, "n1", "data-n1", any).fails(3, "has format 10, and dynkv");
     std::fs::write(&described, text.replace("fleet", "flotte")).unwrap();
     start(&fleet, "n1", "data-n1", any).fails(3, "belongs to cluster flotte");
     std::fs::write(&described, &text).unwrap();

@@ -1,6 +1,7 @@
 //! Opens the files that released versions have written. `ops/releases/fixtures.py` makes them.
 
 mod migration;
+mod safety;
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
@@ -20,13 +21,14 @@ const RELEASES: [&str; 9] =
     ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7", "0.1.8"];
 
 /// The fixtures that a checkout has written between two releases.
-const FORMATS: [&str; 7] =
-    ["format-2", "format-3", "format-4", "format-5", "format-6", "format-7", "format-8"];
+const FORMATS: [&str; 8] = [
+    "format-2", "format-3", "format-4", "format-5", "format-6", "format-7", "format-8", "format-9",
+];
 
 /// The format of a fixture's data directories. It also tells what they contain: from 2 on the
 /// traces of recoveries, from 3 on blob files, from 4 on expiring values and maps, and from 5 on
-/// lives, tallies, and touched and hollow versions. Format 7 has sums of tallies, and format 8 maps
-/// with one life.
+/// lives, tallies, and touched and hollow versions. Format 7 has sums of tallies, format 8 maps
+/// with one life, and format 9 marks of puts and optional lives.
 fn format_of(fixture: &str) -> u64 {
     match fixture {
         "0.1.0" | "0.1.1" => 1,
@@ -57,8 +59,8 @@ fn with_backups() -> impl Iterator<Item = &'static str> {
 /// The index of n2, for which the other nodes keep hints.
 const HINTED: usize = 1;
 
-/// The format of a directory that this version has written.
-const FORMAT: u64 = 8;
+/// The format of a directory that this version has written, until `safety` is enabled.
+const FORMAT_OF_FLOOR: u64 = 8;
 
 /// Unpacks a fixture for one test at a time, because two copies would accept each other's nodes.
 fn unpack(release: &str) -> (MutexGuard<'static, ()>, Fleet) {
@@ -331,7 +333,13 @@ fn earlier_releases_open_whole() {
 #[test]
 #[ignore = "`.ci/run clusters`"]
 fn formats_between_releases_open_whole() {
-    data_directories_open_whole(&FORMATS);
+    data_directories_open_whole(&FORMATS[..FORMATS.len() - 1]);
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn latest_format_opens_whole() {
+    data_directories_open_whole(&FORMATS[FORMATS.len() - 1..]);
 }
 
 fn data_directories_open_whole(fixtures: &[&str]) {
@@ -345,11 +353,11 @@ fn data_directories_open_whole(fixtures: &[&str]) {
             assert_eq!(said.contains("already"), format >= 3, "{said}");
             assert_eq!(
                 file(&fleet, &format!("{name}/node.json"))["format"],
-                if format >= 3 { format } else { FORMAT }
+                if format >= 3 { format } else { FORMAT_OF_FLOOR }
             );
         }
-        // Only the fixtures of the present format have all features.
-        if format < FORMAT {
+        // The fixtures of earlier formats lack features that this version needs.
+        if format < FORMAT_OF_FLOOR {
             check_start_is_refused(&fleet, HINTED);
             upgrade(&mut fleet, &[2, 0, 3, 4]);
         } else {
@@ -363,8 +371,11 @@ fn data_directories_open_whole(fixtures: &[&str]) {
         if format >= 5 {
             check_hollow_versions(&fleet);
         }
+        if format >= 9 {
+            safety::check_fixture(&fleet);
+        }
 
-        assert_eq!(migrate(&fleet, HINTED), format < FORMAT);
+        assert_eq!(migrate(&fleet, HINTED), format < FORMAT_OF_FLOOR);
         start(&mut fleet, &[HINTED]);
         settle(&fleet);
         compare(&fleet, &keys, 3);
@@ -537,7 +548,7 @@ fn restore_snapshots(release: &str) {
         fs::remove_dir_all(&data).unwrap();
         let restored = fleet.run(&restore);
         let has_warned = restored.stderr.contains("the restore has enabled");
-        assert_eq!(has_warned, format_of(release) < FORMAT, "{restored:?}");
+        assert_eq!(has_warned, format_of(release) < FORMAT_OF_FLOOR, "{restored:?}");
         restored.ok();
     }
     start(&mut fleet, &[2, 0, 1, 3, 4]);
@@ -602,13 +613,14 @@ fn export_is_imported() {
 fn snapshot_of_a_later_format_is_refused() {
     let (_turn, fleet) = unpack("0.1.1");
     let snapshot = fs::read(fleet.path("data-n1/snapshots/s.snapshot")).unwrap();
-    for before in [&b"dynkv snapshot "[..], b"\"format\":"] {
+    for (before, format) in [(&b"dynkv snapshot "[..], "9"), (b"\"format\":", "10")] {
         let mut later = snapshot.clone();
         let at = later.windows(before.len()).position(|at| at == before).unwrap();
-        later[at + before.len()] = b'9';
+        let digit = at + before.len();
+        later.splice(digit..=digit, format.bytes());
         fs::write(fleet.path("later"), later).unwrap();
         let args = ["snapshot", "restore", &fleet.text("later"), "--data-dir", &fleet.text("new")];
-        fleet.run(&args).fails(3, "has format 9, and dynkv");
+        fleet.run(&args).fails(3, &format!("has format {format}, and dynkv"));
         assert!(!fleet.path("new").exists());
     }
 }
