@@ -1,6 +1,6 @@
 """Judges hundreds of changes of one key or field (promise 17).
 
-Each write has an amount, a value or a name of its own, so no order has to be searched.
+Each write has an amount, a value or a name of its own, so the replies tell the order.
 """
 
 import math
@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from dataclasses import dataclass
 
-from servers import Error
+from servers import exchange, failure
 
 # An assigned value is a multiple of this, and all increments of a run stay below it.
 BASE = 10**13
@@ -36,17 +36,10 @@ def call(wire, key, commands, shows=None, **effects):
 
     Returns None after TRYAGAIN.
     """
-    commands = commands.split(", ")
-    sent = commands if len(commands) == 1 else ("MULTI", *commands, "EXEC")
     sent_s = time.monotonic()
-    for command in sent:
-        wire.send(" ".join(key if word == "k" else word for word in command.split()))
-    last = [wire.reply() for _ in sent][-1]
-    replies = last if len(commands) > 1 and not isinstance(last, Error) else [last]
-    if errors := [reply for reply in replies if isinstance(reply, Error)]:
-        assert errors[0].startswith(("TRYAGAIN", "UNKNOWN")), (commands, errors)
-        is_unknown = errors[0].startswith("UNKNOWN")
-        return Call(sent_s, time.monotonic(), False, **effects) if is_unknown else None
+    replies = exchange(wire, key, commands.split(", "))
+    if word := failure(replies):
+        return Call(sent_s, time.monotonic(), False, **effects) if word == "UNKNOWN" else None
     return Call(sent_s, time.monotonic(), True, shows and shows(replies[0]), **effects)
 
 
@@ -111,3 +104,85 @@ def last_answer_s(calls):
 def between(calls, moment_s, read):
     """The calls that were sent after a moment, and were answered before `read` was sent."""
     return [it for it in calls if moment_s < it.sent_s and it.answered_s < read.sent_s]
+
+
+def break_in_chain(calls, is_map):
+    """Orders decided increments and collectors of a number that begins as 0, also in failures.
+
+    Each acknowledged call must have read what the one before it has left, and what unknown calls
+    have made of that. So no reply repeats, and no increment is lost or collected twice. Returns
+    None, or the last number of the longest chain and the calls of which one had to read it.
+    """
+    done = frozenset(it for it in calls if it.is_done)
+    # The parts of a number are the calls whose amounts and value it holds, in their order.
+    chains = {(done, (), frozenset(calls) - done)}
+    for _ in done:
+        longer = {it for chain in chains for it in extended(*chain, is_map)}
+        if not longer:
+            left, parts, _ = max(chains, key=lambda chain: len(chain[2]))
+            return total(parts), sorted(may_be_next(left, left), key=lambda it: it.sent_s)
+        chains = longer
+    return None
+
+
+def total(parts):
+    return sum(it.added or it.assigned for it in parts)
+
+
+def may_be_next(calls, left):
+    """The calls that were sent before any of the calls `left` was answered."""
+    first_answer_s = min(it.answered_s for it in left)
+    return [it for it in calls if it.sent_s <= first_answer_s]
+
+
+def extended(left, parts, unknown, is_map):
+    """Yields the chains that have one more of the acknowledged calls `left`."""
+    candidates = may_be_next(left, left)
+    for read, pending in landings(parts, unknown, may_be_next(unknown, left), is_map):
+        for it in candidates:
+            if it.shown - (it.added or 0) != total(read):
+                continue
+            # A write of a string hides the unknown ones that cannot have read it.
+            hidden = {old for old in pending if not is_map and old.answered_s < it.sent_s}
+            yield left - {it}, applied(read, it), pending - hidden
+
+
+def applied(parts, write):
+    if write.added:
+        return (*parts, write)
+    return (write,) if write.assigned else ()
+
+
+def landings(parts, unknown, sent, is_map):
+    """The parts after any of the `sent` calls have landed, each with the unknown calls left."""
+    found = {(parts, unknown)}
+    latest = found
+    for _ in sent:
+        latest = {
+            (after, pending - {it})
+            for before, pending in latest
+            for it in pending.intersection(sent)
+            for after in landed(before, it, is_map)
+            if after != before
+        }
+        found = found | latest
+    return found
+
+
+def landed(parts, write, is_map):
+    """Yields what an unknown write can make of the parts."""
+    if write.added or not is_map:
+        yield applied(parts, write)
+        return
+    for count in range(len(parts) + 1):
+        read = parts[:count]
+        unread = parts[count:]
+        if any(write.answered_s < it.sent_s for it in read):
+            break
+        if any(it.is_done and it.answered_s < write.sent_s for it in unread):
+            continue
+        rivals = [it for it in unread if it.assigned]
+        if rivals or not write.assigned:
+            yield unread
+        if write.assigned and not any(it.is_done for it in rivals):
+            yield (*(it for it in unread if it.added), write)

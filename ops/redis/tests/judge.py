@@ -4,10 +4,12 @@ The meaning of each command comes from a redis-server of the judge's own.
 """
 
 import re
+import time
+from collections import Counter
 from dataclasses import dataclass
 from functools import cache
 
-from servers import Error
+from servers import Error, exchange, failure
 
 # Lifetimes are multiples of this time, so that the duration of a test does not matter.
 PERIOD_S = 100_000
@@ -26,20 +28,29 @@ class Call:
     """A command or a MULTI for the key `k`, with its replies."""
 
     commands: tuple[str, ...]
-    replies: tuple
+    #: None if the answer was UNKNOWN.
+    replies: tuple | None
     sent_s: float
     answered_s: float
+
+    @property
+    def is_done(self):
+        return self.replies is not None
 
 
 def run(wire, key, commands):
     """Runs one command, or several in a MULTI. Returns replies that can be compared."""
-    sent = commands if len(commands) == 1 else ("MULTI", *commands, "EXEC")
-    for command in sent:
-        wire.send(" ".join(key if word == "k" else word for word in command.split()))
-    replies = [wire.reply() for _ in sent]
-    if len(commands) > 1:
-        replies = replies[-1]
-    return tuple(map(comparable, replies))
+    return tuple(map(comparable, exchange(wire, key, commands)))
+
+
+def attempt(wire, key, commands):
+    """Runs commands that may fail. Returns their `Call`, or None after TRYAGAIN."""
+    sent_s = time.monotonic()
+    replies = exchange(wire, key, commands)
+    answered_s = time.monotonic()
+    if word := failure(replies):
+        return Call(commands, None, sent_s, answered_s) if word == "UNKNOWN" else None
+    return Call(commands, tuple(map(comparable, replies)), sent_s, answered_s)
 
 
 def comparable(reply):
@@ -127,6 +138,112 @@ class Judge:
             for call in calls
             if any(self.step(state, call.commands) == (call.replies, state) for state in states)
         }
+
+
+@dataclass(frozen=True)
+class Part:
+    """An assigned number or an increment. A string and a counter have only the field None."""
+
+    field: bytes | None
+    number: int
+    is_increment: bool
+    author: Call
+
+
+def data_of(parts):
+    """What the parts of a key add up to, in the form of `state_of`."""
+    sums = Counter()
+    for part in parts:
+        sums[part.field] += part.number
+    fields = {field: b"%d" % number for field, number in sums.items()}
+    return fields.get(None) or tuple(sorted(fields.items())) or None
+
+
+def numbers_of(data):
+    fields = {None: data} if isinstance(data, bytes) else dict(data or ())
+    return {field: int(digits) for field, digits in fields.items()}
+
+
+class DecidedJudge:
+    """Judges decided commands in failures, for keys that are all maps or all strings.
+
+    Every reply counts. An unknown call reads the key between its sending and its answer. Its write
+    is then *pending*, as the parts that it has read and those that it has made of them. It lands at
+    any later time, or never. All values must be numbers, and differ from those that they replace.
+    """
+
+    def __init__(self, judge, is_map):
+        self.judge = judge
+        self.is_map = is_map
+
+    def explains(self, calls):
+        """Whether some order explains these calls of a key that was absent before them."""
+
+        @cache
+        def search(parts, pending, left):
+            if not any(call.is_done for calls in left for call in calls):
+                return True
+            for call, rest in next_calls(left):
+                if any(search(*after, rest) for after in self.outcomes(parts, pending, call)):
+                    return True
+            return any(
+                search(after, pending - {write}, left)
+                for write in pending
+                for after in self.landed(parts, *write)
+            )
+
+        return search(frozenset(), frozenset(), tuple((call,) for call in calls))
+
+    def outcomes(self, parts, pending, call):
+        """Yields the parts and the pending writes after a call has read `parts`."""
+        replies, written = self.apply(parts, call)
+        if not call.is_done:
+            yield parts, pending | {(parts, written)}
+            # A gateway computes a batch of calls one after the other, and sends one write.
+            for read, batch in pending:
+                if read == parts:
+                    yield parts, pending - {(read, batch)} | {(read, self.apply(batch, call)[1])}
+        elif replies == call.replies:
+            if not self.is_map and written != parts:
+                # A write of a string hides all pending ones, except for takes.
+                pending = frozenset((read, made) for read, made in pending if not made)
+            yield written, pending
+
+    def apply(self, parts, call):
+        """The replies of Redis to a call, and the parts after it."""
+        replies = ()
+        for command in call.commands:
+            reply, (data, _) = self.judge.step((data_of(parts), 0), (command,))
+            replies += reply
+            old = numbers_of(data_of(parts))
+            new = numbers_of(data)
+            for field in {field for field, _ in old.items() ^ new.items()}:
+                if self.is_map and "INCRBY" in command:
+                    parts |= {Part(field, new[field] - old.get(field, 0), True, call)}
+                    continue
+                parts = frozenset(part for part in parts if part.field != field)
+                if field in new:
+                    parts |= {Part(field, new[field], False, call)}
+        return replies, parts
+
+    def landed(self, parts, read, written):
+        """What a pending write can make of the parts."""
+        if not self.is_map:
+            return [written] if written != read else []
+        results = [parts - (read - written)]
+        for part in written - read:
+            results = [after for before in results for after in joined(before, part)]
+        return results
+
+
+def joined(parts, late):
+    """Yields the parts of a map with a late one, which acknowledged values of its field hide."""
+    values = {part for part in parts if part.field == late.field and not part.is_increment}
+    rivals = set() if late.is_increment else values
+    if rivals:
+        yield parts
+    if not any(part.author.is_done for part in rivals):
+        yield parts - rivals | {late}
 
 
 def next_calls(left):

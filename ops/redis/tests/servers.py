@@ -153,12 +153,10 @@ class Cluster(Servers):
         self.processes[node].send_signal(signal.SIGCONT)
 
 
-class Upgraded(Cluster):
-    """The `dyn dev` of the last release, without later features, behind three gateways."""
+class Gateways(Cluster):
+    """`dyn dev` behind three gateways."""
 
     def start_gateways(self):
-        with tarfile.open(ROOT / "tests/cluster/fixtures/0.1.8.tar.gz") as fixture:
-            fixture.extractall(self.folder, [it for it in fixture if it.name.startswith("./dev")])
         self.spawn("dev", "dev --json --dir dev --http-port 0")
         (self.folder / "admin.toml").symlink_to(self.event("dev", "ready")["cluster_file"])
         (self.folder / "ca").symlink_to("dev/ca")
@@ -170,6 +168,31 @@ class Upgraded(Cluster):
 
     def address(self, node="n1"):
         return self.event(node, "listening")["redis"]
+
+
+class Upgraded(Gateways):
+    """The `dyn dev` of the last release, without later features, behind three gateways."""
+
+    def start_gateways(self):
+        with tarfile.open(ROOT / "tests/cluster/fixtures/0.1.8.tar.gz") as fixture:
+            fixture.extractall(self.folder, [it for it in fixture if it.name.startswith("./dev")])
+        super().start_gateways()
+
+
+def exchange(wire, key, commands):
+    """Runs one command, or several in a MULTI, with `key` in place of `k`. Returns the replies."""
+    sent = commands if len(commands) == 1 else ("MULTI", *commands, "EXEC")
+    for command in sent:
+        wire.send(" ".join(key if word == "k" else word for word in command.split()))
+    last = [wire.reply() for _ in sent][-1]
+    return last if len(commands) > 1 and not isinstance(last, Error) else [last]
+
+
+def failure(replies):
+    """Returns "TRYAGAIN" or "UNKNOWN", or None if no reply is an error."""
+    words = {reply.split()[0] for reply in replies if isinstance(reply, Error)}
+    assert words <= {"TRYAGAIN", "UNKNOWN"}, replies
+    return "UNKNOWN" if "UNKNOWN" in words else next(iter(words), None)
 
 
 def until(check):

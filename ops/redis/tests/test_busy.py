@@ -13,7 +13,16 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
-from busy import AMOUNT_MAX, BASE, Call, call, miscounted, number, replaced_by_earlier
+from busy import (
+    AMOUNT_MAX,
+    BASE,
+    Call,
+    break_in_chain,
+    call,
+    miscounted,
+    number,
+    replaced_by_earlier,
+)
 from servers import PATIENCE_S, Cluster, Servers
 
 ROUNDS = 10 if os.environ.get("DYNKV_FULL") else 1
@@ -230,6 +239,57 @@ class TheJudge(Runs):
             for sent_s, faults in (0.5, 0), (1.5, 1):
                 calls = [unknown, Call(sent_s, 2, **effect), Call(3, 4, shown=BASE)]
                 self.assertEqual(len(replaced_by_earlier(calls)), faults, calls)
+
+
+class TheChain(unittest.TestCase):
+    def check(self, calls, right, wrong, is_map=True):
+        """After the calls, a collector may show exactly the `right` numbers."""
+        for shown in *right, *wrong:
+            found = break_in_chain([*calls, Call(98, 99, shown=shown, assigned=0)], is_map)
+            self.assertEqual(found is None, shown in right, shown)
+
+    def test_repeated_reply_fails(self):
+        first = Call(0, 2, shown=1, added=1)
+        second = Call(1, 3, shown=1, added=1)
+        self.assertIsNotNone(break_in_chain([first, second], True))
+
+    def test_call_follows_those_that_were_answered(self):
+        first = Call(0, 1, shown=3, added=2)
+        self.check([first, Call(0.5, 3, shown=1, added=1)], right=[3], wrong=[1])
+        self.assertEqual(break_in_chain([first, Call(2, 3, shown=1, added=1)], True), (0, [first]))
+
+    def test_increment_is_collected_once(self):
+        calls = [Call(0, 1, shown=1, added=1), Call(2, 3, shown=3, added=2)]
+        self.check([*calls, Call(2, 3, shown=1, assigned=0)], right=[], wrong=[0, 2, 3])
+        self.check([*calls, Call(2, 3, shown=3, assigned=0)], right=[0], wrong=[2, 3])
+
+    def test_late_increment_counts_at_most_once(self):
+        unknown = Call(0, 1, False, added=1)
+        self.check([unknown, Call(2, 3, shown=2, added=2)], right=[2, 3], wrong=[1, 4])
+        self.check([unknown, Call(2, 3, shown=3, added=2)], right=[3], wrong=[2, 4])
+
+    def test_unknown_call_has_no_effect_before_it_is_sent(self):
+        self.check([Call(0, 1, shown=3, added=2), Call(2, 3, False, added=1)], [], [3, 4])
+
+    def test_late_collector_removes_what_it_has_read(self):
+        added = [
+            Call(0, 1, shown=1, added=1),
+            Call(2, 3, shown=3, added=2),
+            Call(4, 5, shown=7, added=4),
+        ]
+        self.check([*added, Call(2, 3, False, assigned=0)], right=[7, 6, 4], wrong=[0, 5])
+        late = Call(2, 3, False, assigned=BASE)
+        self.check([*added, late], right=[7, BASE + 6, BASE + 4], wrong=[4, BASE, BASE + 7])
+
+    def test_acknowledged_value_hides_a_late_one(self):
+        calls = [Call(0, 1, False, assigned=BASE), Call(2, 3, shown=0, assigned=2 * BASE)]
+        for is_map in True, False:
+            self.check(calls, [2 * BASE], [BASE, 3 * BASE], is_map)
+
+    def test_any_write_hides_a_late_string(self):
+        unknown = Call(0, 1, False, added=1)
+        self.check([unknown], [0, 1], [2], is_map=False)
+        self.check([unknown, Call(2, 3, shown=2, added=2)], [2], [1, 3], is_map=False)
 
 
 class OfDynkv(Runs):

@@ -8,7 +8,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from judge import PERIOD_S, Call, Judge, run, state_of
+from judge import PERIOD_S, Call, DecidedJudge, Judge, run, state_of
 from servers import Cluster, Servers, until
 
 RACES = 1000 if os.environ.get("DYNKV_FULL") else 100
@@ -173,6 +173,83 @@ class TheJudge(Judged):
         counted = ("INCR k", (1,), 0, 1)
         self.assertTrue(self.explains(None, [counted, ("DEL k", (0,), 2, 3)], b"1"))
         self.assertFalse(self.explains(None, [counted, ("DEL k", (1,), 2, 3)], b"1"))
+
+
+class TheDecidedJudge(Judged):
+    """Each call is given as commands and replies. It begins after the answer of the one before."""
+
+    def explains(self, *calls, is_map=True):
+        calls = [
+            Call(tuple(text.split(", ")), replies, 2 * at, 2 * at + 1)
+            for at, (text, replies) in enumerate(calls)
+        ]
+        return DecidedJudge(self.judge, is_map).explains(calls)
+
+    def check_takes(self, calls, right, wrong, take="GETDEL k", is_map=True):
+        """After the calls, a take may show exactly the `right` numbers."""
+        for number in *right, *wrong:
+            shown = number and b"%d" % number
+            last = take, (shown, 1) if "," in take else (shown,)
+            self.assertEqual(self.explains(*calls, last, is_map=is_map), number in right, number)
+
+    def test_repeated_reply_fails(self):
+        for sent_s, replies, is_right in (0, (1, 1), False), (0, (2, 1), True), (2, (2, 1), False):
+            calls = [
+                Call(("INCRBY k 1",), replies[:1], 0, 1),
+                Call(("INCRBY k 1",), replies[1:], sent_s, 3),
+            ]
+            self.assertEqual(DecidedJudge(self.judge, True).explains(calls), is_right)
+
+    def test_call_that_writes_nothing_has_its_place(self):
+        calls = [("SETNX k 1", (1,)), ("GETDEL k", (b"1",)), ("SETNX k 2", (0,))]
+        self.assertFalse(self.explains(*calls, is_map=False))
+
+    def test_late_increment_counts_at_most_once(self):
+        calls = [("INCRBY k 1", None), ("INCRBY k 2", (2,))]
+        self.check_takes(calls, right=[2, 3], wrong=[None, 1, 4])
+        self.check_takes([("INCRBY k 1", None), ("INCRBY k 2", (3,))], right=[3], wrong=[2, 4])
+
+    def test_unknown_call_has_no_effect_before_it_is_sent(self):
+        self.assertFalse(self.explains(("INCRBY k 2", (3,)), ("INCRBY k 1", None)))
+
+    def test_late_take_removes_what_it_has_read(self):
+        calls = [("INCRBY k 1", (1,)), ("INCRBY k 2", (3,)), ("GETDEL k", None)]
+        self.check_takes([*calls, ("INCRBY k 4", (7,))], right=[7, 4], wrong=[None, 6])
+
+    def test_late_take_of_a_string_removes_any_value_once(self):
+        calls = [("SETNX k 1", (1,)), ("GETDEL k", None), ("SET k 2 GET", (b"1",))]
+        self.check_takes(calls, right=[2, None], wrong=[1], is_map=False)
+        self.check_takes([*calls, ("SETNX k 3", (1,))], right=[3], wrong=[None], is_map=False)
+
+    def test_only_a_write_hides_a_late_string(self):
+        calls = [("SETNX k 1", (1,)), ("SET k 2 XX", None)]
+        self.check_takes([*calls, ("SET k 3 NX GET", (b"1",))], [1, 2], [3], is_map=False)
+        self.check_takes([*calls, ("INCRBY k 3", (4,))], [4], [2, 5], is_map=False)
+
+    def test_only_a_value_hides_a_late_field(self):
+        calls = [("HINCRBY k a 1", (1,)), ("HGET k a, HSET k a 20", None)]
+        take = "HGET k a, DEL k"
+        self.check_takes([*calls, ("HGET k a, HSET k a 30", (b"1", 0))], [30], [20, 50], take)
+        self.check_takes([*calls, ("HINCRBY k a 2", (3,))], [3, 22], [20, 23], take)
+
+    def test_late_replacement_leaves_its_other_fields(self):
+        calls = [
+            ("HGETALL k, DEL k, HSET k a 1 b 2", None),
+            ("HGETALL k, DEL k, HSET k a 3", ((), 0, 1)),
+        ]
+        for value, is_right in (b"3", True), (b"1", False):
+            last = "HGETALL k, DEL k", (((b"a", value), (b"b", b"2")), 1)
+            self.assertEqual(self.explains(*calls, last), is_right)
+
+    def test_batch_lands_as_one_write(self):
+        calls = [
+            Call(("SETNX k 1",), (1,), 0, 1),
+            Call(("INCRBY k 2",), None, 2, 3),
+            Call(("INCRBY k 4",), None, 2, 3),
+            Call(("SET k 9 NX GET",), (b"1",), 4, 5),
+            Call(("GETDEL k",), (b"7",), 6, 7),
+        ]
+        self.assertTrue(DecidedJudge(self.judge, False).explains(calls))
 
 
 class ThreeGateways(Judged):
