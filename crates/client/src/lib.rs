@@ -43,6 +43,8 @@ pub use data::map::{Map, MapContext};
 pub use data::map_change::ChangeMap;
 pub use data::put::{Delete, Put, Stored};
 pub use data::replace::{Replace, ReplaceError, Replaced};
+#[doc(hidden)]
+pub use data::turn::{Turn, TurnRequest};
 pub use data::update::{Next, Update};
 pub use dynkv_proto::Quorum;
 pub use error::{ConnectError, Error, SeedFailure};

@@ -23,13 +23,16 @@ message! {
         if_tag: Digest,
         /// Whether the write is a delete, which a nearly full disk can store.
         tombstone: bool,
+        /// For the ballot of a turn, which has no tag: how long other leaders should wait for its
+        /// write.
+        turn_ms: Option<u32> = None,
     }
 }
 
 impl Promise {
     /// Creates the request.
     pub fn new(get: ReplicaGet, ballot: Ballot, if_tag: Digest, tombstone: bool) -> Promise {
-        Promise { get, ballot, if_tag, tombstone }
+        Promise { get, ballot, if_tag, tombstone, turn_ms: None }
     }
 }
 

@@ -36,6 +36,8 @@ message! {
         late_from_ms: Option<u64> = None,
         /// Whether the change follows the rules of `one_life`, whatever its bucket says.
         has_life: bool = false,
+        /// Whether the change leaves all elements and lifetimes that its writer has not read.
+        spares_unread: bool = false,
     }
 }
 
@@ -54,6 +56,7 @@ impl EditMap {
             unread: None,
             late_from_ms: None,
             has_life: false,
+            spares_unread: false,
         }
     }
 }

@@ -96,6 +96,7 @@ mod sizes;
 mod trace;
 mod transfers;
 mod trees;
+mod turn;
 mod watch;
 
 pub use attempt::{AttemptTimes, FindRepetition, FindRepetitionReply};
@@ -211,6 +212,7 @@ pub use trees::{
     StateEntry, StateQuery, States, StatesReply, TreeCompare, TreeCompareReply, TreeRoots,
     TreeRootsReply,
 };
+pub use turn::{EndTurn, EndTurnReply, TakeTurn, TurnId, TurnReply};
 pub use watch::{
     CursorToken, PartitionSet, WatchPoll, WatchPollReply, WatchStart, WatchStartReply, WatchedKey,
 };

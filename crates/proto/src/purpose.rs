@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::kinds::{GET, LIST, LIST_MANY, TOUCH};
+use crate::kinds::{GET, LIST, LIST_MANY, TAKE_TURN, TOUCH};
 
-/// The body of a get, a touch or a listing.
+/// The body of a get, a turn, a touch or a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReadPurpose {
@@ -34,8 +34,8 @@ impl ReadPurpose {
     pub fn of(kind: u16, body: &[u8]) -> Option<ReadPurpose> {
         match (kind, body) {
             (GET | TOUCH | LIST | LIST_MANY, [1]) => Some(ReadPurpose::AllWrites),
-            (GET, [2]) => Some(ReadPurpose::BeforePut),
-            (GET, [3]) => Some(ReadPurpose::BeforeDelete),
+            (GET | TAKE_TURN, [2]) => Some(ReadPurpose::BeforePut),
+            (GET | TAKE_TURN, [3]) => Some(ReadPurpose::BeforeDelete),
             _ => None,
         }
     }

@@ -115,7 +115,7 @@ impl BucketQuorum {
 }
 
 array! {
-    /// The quorum of a request, and the region of its client.
+    /// The quorum and the turn of a request, and the region of its client.
     #[derive(Default)]
     pub Scope {
         /// `None` for the quorum of the bucket.
@@ -124,13 +124,15 @@ array! {
         region: Option<String>,
         /// A read needs all home replicas except so many, and at least one.
         all_but: Option<u8>,
+        /// The turn that a write ends. The write is refused if the turn has passed.
+        turn: Option<crate::TurnId> = None,
     }
 }
 
 impl Scope {
     /// Creates the scope.
     pub fn new(quorum: Option<Quorum>, region: Option<String>) -> Scope {
-        Scope { quorum, region, all_but: None }
+        Scope { quorum, region, all_but: None, turn: None }
     }
 
     /// Whether a request of this kind needs a scope once [n has changed](has_n_changed). Watches

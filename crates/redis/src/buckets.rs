@@ -6,9 +6,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::reply::{Reply, TRY_AGAIN, error};
 
-/// Whether all nodes give a key a life if its write asks for one. Until then, only the properties
-/// of the bucket do.
-pub(crate) fn may_ask_for_life(view: &ClusterView) -> bool {
+/// Whether all nodes give turns, and give a key a life if its write asks for one. Until then, the
+/// port follows [other rules](crate::before_safety).
+pub(crate) fn has_safety(view: &ClusterView) -> bool {
     view.features().level() >= Level::SAFETY
 }
 
@@ -31,7 +31,7 @@ fn suits(view: &ClusterView, bucket: &str) -> Result<(), Reply> {
     } else if properties.require_context {
         let command = format!("dyn bucket set {bucket} require_context=false");
         format!("requires a context, which Redis clients lack: {other}, or run `{command}`")
-    } else if !may_ask_for_life(view) && !view.buckets().delete_wins(bucket) {
+    } else if !has_safety(view) && !view.buckets().delete_wins(bucket) {
         "needs a feature for the Redis port: run `dyn cluster enable safety`".into()
     } else {
         return Ok(());

@@ -2,49 +2,32 @@
 //!
 //! Invariant: an operation that fails leaves the data and the expiry as they were.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dynkv_client::proto::{COUNTER_FIELD, ELEMENTS_MAX, FIELD_BYTES_MAX, Lifetime, PutId};
 
+use crate::before_safety::guards::{Guards, check_shortening};
 use crate::found::Found;
 use crate::glob::Matcher;
 use crate::operation::{Data, Fields, Life, NEVER, NO_INTEGER, Operation, Read, Value, integer};
 use crate::reply::{OK, REPLY_BYTES_MAX, Reply, bulk, error, too_long};
 
-/// Without `one_life`, a map ignores a shortening of up to this time, because rate limiters round
-/// their times.
-const SLACK_MS: u64 = 2000;
-
-/// For a named moment, it also ignores one part in so many of its remaining life. Spring Session
-/// counts from the start of a request, and a slow request may end after a later one.
-const MOMENT_SLACK_PARTS: u64 = 20;
-
-/// A value ignores one part in so many, up to [`SLACK_MS`]. The time of a cluster is not exact, and
-/// renewing a lifetime must not need a condition.
+/// A value ignores a shortening of one part in so many of its life, up to [`SLACK_MS`]. The time of
+/// a cluster is not exact, and renewing a lifetime must not write the value again.
 const VALUE_SLACK_PARTS: u64 = 200;
-
-pub(crate) fn not_shortened() -> Reply {
-    error(
-        "the life of a hash or counter cannot be shortened in this cluster: run `dyn cluster enable safety`",
-    )
-}
+pub(crate) const SLACK_MS: u64 = 2000;
 
 /// The properties of a bucket on which operations depend.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub(crate) ttl_ms: Option<u64>,
     pub(crate) value_bytes_max: usize,
+    /// Always, once the cluster has the feature `safety`.
     pub(crate) one_life: bool,
-    pub(crate) has_regions: bool,
-}
-
-impl Rules {
-    /// Whether the changes of a map have one order. With regions a delete wins instead, and changes
-    /// are merged, because one order would have to wait for the other region.
-    pub(crate) fn is_ordered(self) -> bool {
-        self.one_life && !self.has_regions
-    }
+    /// Whether the changes of a map need [guards](Guards) for their order. Never with `safety`.
+    pub(crate) is_ordered: bool,
+    pub(crate) has_safety: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,34 +51,15 @@ pub(crate) struct Draft<'a> {
     pub(crate) is_replaced: bool,
     /// Whether an operation has done so without looking at that data.
     pub(crate) is_overwritten: bool,
-    /// Whether an operation has looked at that data, if it is no map.
-    pub(crate) is_conditional: bool,
-    /// Whether a `GETDEL` or `RENAME` takes the data away, so that even a map must be unchanged.
-    pub(crate) is_taken: bool,
-    /// Whether the key must be unchanged, because a reply depends on the data that was read.
-    pub(crate) is_guarded: bool,
-    /// Whether the replaced fields must be unchanged, because a reply shows one of them.
-    pub(crate) takes_fields: bool,
-    /// Whether a reply depends on the life that was read, so that no increment may begin another.
-    pub(crate) needs_same_life: bool,
     /// Whether a reply or a copy has the value or the fields that were read.
     pub(crate) has_shown_content: bool,
-    /// Whether a reply tells anything about the data that was read.
-    has_shown_found: bool,
-    /// Whether the reply of a `SET` with `NX` or `XX` tells if that data exists.
-    has_shown_existence: bool,
-    /// The fields of that data that replies show; `None` for all.
-    shown_fields: Option<BTreeSet<Bytes>>,
-    /// Whether the latest edit has added a field, so that the map exists whatever was read.
-    is_filled: bool,
     /// Whether `lifetime` is the default of a renamed map.
     pub(crate) is_default: bool,
-    /// Whether there was an `EXPIRE`, even one without an effect.
-    pub(crate) has_expire: bool,
     /// The lifetime that an `EXPIRE` with `NX` has named, even without an effect.
     pub(crate) first_lifetime: Option<Lifetime>,
     /// Whether each `EXPIRE` with an effect had `GT`.
     pub(crate) only_prolongs: bool,
+    pub(crate) guards: Guards,
     matcher: Matcher,
 }
 
@@ -110,20 +74,11 @@ impl<'a> Draft<'a> {
             edits: BTreeMap::new(),
             is_replaced: false,
             is_overwritten: false,
-            is_conditional: false,
-            is_taken: false,
-            is_guarded: false,
-            takes_fields: false,
-            needs_same_life: false,
             has_shown_content: false,
-            has_shown_found: false,
-            has_shown_existence: false,
-            shown_fields: Some(BTreeSet::new()),
-            is_filled: false,
             is_default: false,
-            has_expire: false,
             first_lifetime: None,
             only_prolongs: true,
+            guards: Guards::default(),
             matcher: Matcher::default(),
         }
     }
@@ -135,49 +90,15 @@ impl<'a> Draft<'a> {
             if weight > REPLY_BYTES_MAX {
                 return too_long();
             }
-            let is_expire = matches!(operation, Operation::Expire(..));
-            self.is_conditional |= !self.is_overwritten && !operation.overwrites() && !is_expire;
-            self.has_expire |= is_expire;
-            self.needs_same_life |= matches!(operation, Operation::Read(Read::Ttl { .. }));
-            self.has_shown_found |= !self.is_replaced && operation.shows_data();
+            self.guard_before(operation);
             self.has_shown_content |= !self.is_replaced && operation.shows_content();
-            self.note_shown(operation);
             let reply = self.apply(operation).unwrap_or_else(|error| error);
-            // The write would also remove the changes that the reply has missed.
-            self.is_guarded |= self.rules.one_life && self.has_shown_found && self.is_replaced;
-            if operation.writes() && reply.code().is_some() {
-                self.rely_on_found();
-            }
+            self.guard_after(operation, &reply);
             self.is_overwritten |= operation.overwrites() && reply.code().is_none();
             weight += reply.weight();
             reply
         };
         operations.iter().map(run).collect()
-    }
-
-    fn note_shown(&mut self, operation: &Operation) {
-        match (&mut self.shown_fields, operation.fields_read()) {
-            _ if self.is_replaced => {}
-            (Some(shown), Some(names)) => shown.extend(names.iter().cloned()),
-            _ => self.shown_fields = None,
-        }
-    }
-
-    /// Notes that a reply comes from the data that was read, and that no node can correct it.
-    fn rely_on_found(&mut self) {
-        self.is_guarded |= self.rules.is_ordered() && !self.is_replaced;
-    }
-
-    /// Notes that a reply depends on whether the key exists, unless an edit has made sure of that.
-    fn rely_on_existence(&mut self) {
-        if self.is_filled {
-            return;
-        }
-        if self.data.exists() {
-            self.needs_same_life |= self.rules.is_ordered();
-        } else {
-            self.rely_on_found();
-        }
     }
 
     fn apply(&mut self, operation: &Operation) -> Result<Reply, Reply> {
@@ -186,14 +107,12 @@ impl<'a> Draft<'a> {
             Operation::Read(read) => self.read(read)?,
             Operation::Set { value, life, only, returns_old } => {
                 let old = returns_old.then(|| self.read(&Read::Get)).transpose()?;
-                self.has_shown_existence |= !self.is_replaced && (only.nx || only.xx);
                 if if exists { only.nx } else { only.xx } {
                     self.rely_on_existence();
                     return Ok(old.unwrap_or(Reply::Nil));
                 }
                 self.check_bytes(value.len())?;
-                // The life of a counter goes on, so an increment would outlast a plain write.
-                self.is_guarded |= self.has_one_life() && *life == Life::Kept;
+                self.guard_set(*life);
                 self.replace(
                     Data::Value(Value { bytes: value.clone(), ..Value::default() }),
                     *life,
@@ -240,9 +159,7 @@ impl<'a> Draft<'a> {
             }
             Operation::Become { data, life, is_default, .. } => {
                 self.check_bytes(data.bytes())?;
-                // A plain write would lose against the delete of a `RENAME` of this key.
-                self.is_conditional = true;
-                self.is_guarded |= self.rules.one_life;
+                self.guard_copy();
                 self.replace(data.clone(), *life);
                 self.is_default = *is_default;
                 OK
@@ -252,7 +169,7 @@ impl<'a> Draft<'a> {
                 is_copied.then(|| self.take()).is_some().into()
             }
             Operation::TakeBack(writes) if self.is_still(*writes) && self.has_one_life() => {
-                self.is_guarded = true;
+                self.guards.is_guarded = true;
                 // A delete would also end the copy of a concurrent `RENAME` to this key.
                 self.remove(&Vec::from_iter(self.fields()?.keys().cloned()))?;
                 true.into()
@@ -308,7 +225,7 @@ impl<'a> Draft<'a> {
         self.data.exists().then(|| self.data.string().ok_or_else(wrong_type)).transpose()
     }
 
-    fn fields(&self) -> Result<&Fields, Reply> {
+    pub(crate) fn fields(&self) -> Result<&Fields, Reply> {
         fields_of(&self.data)
     }
 
@@ -349,13 +266,12 @@ impl<'a> Draft<'a> {
     }
 
     fn delete(&mut self) {
-        // Unlike a change, a plain delete also succeeds if another command has taken the key.
-        self.is_guarded |= self.has_shown_existence && self.rules.is_ordered();
+        self.guard_delete();
         self.replace(Data::Absent, Life::Unlimited);
     }
 
     fn take(&mut self) {
-        self.is_taken = true;
+        self.guards.is_taken = true;
         self.has_shown_content |= !self.is_replaced;
         self.delete();
     }
@@ -364,21 +280,18 @@ impl<'a> Draft<'a> {
         let (mut new, Found { expires_ms: stored_ms, now_ms, .. }) =
             (self.resolve(life), self.found);
         if new.0 <= *now_ms {
-            self.is_conditional |= !self.is_overwritten;
+            self.guards.is_conditional |= !self.is_overwritten;
             self.delete();
             return Ok(());
         }
         if !self.is_replaced && !self.has_one_life() && *stored_ms != NEVER && new.0 <= *stored_ms {
-            let (is_map, left_ms) = (matches!(self.data, Data::Map(_)), stored_ms - now_ms);
-            let slack_ms = match life {
-                _ if !is_map => SLACK_MS.min(left_ms / VALUE_SLACK_PARTS),
-                Life::Until(_) => SLACK_MS.max(left_ms / MOMENT_SLACK_PARTS),
-                _ => SLACK_MS,
-            };
-            if stored_ms - new.0 <= slack_ms {
+            let shortening_ms = stored_ms - new.0;
+            let left_ms = stored_ms - now_ms;
+            if matches!(self.data, Data::Map(_)) {
+                check_shortening(life, shortening_ms, left_ms)?;
                 new = (*stored_ms, None);
-            } else if is_map {
-                return Err(not_shortened());
+            } else if shortening_ms <= SLACK_MS.min(left_ms / VALUE_SLACK_PARTS) {
+                new = (*stored_ms, None);
             }
         }
         (self.expires_ms, self.lifetime) = new;
@@ -412,16 +325,8 @@ impl<'a> Draft<'a> {
     }
 
     fn edit(&mut self, name: &Bytes, edit: Edit) {
-        let adds = matches!(edit, Edit::Add(_));
-        self.is_filled = edit != Edit::Remove;
-        let is_shown = self.shown_fields.as_ref().is_none_or(|shown| shown.contains(name));
-        match self.edits.insert(name.clone(), edit) {
-            _ if adds => {}
-            // The write has no increment any more, whose quantity would correct the reply.
-            Some(Edit::Add(_)) => self.rely_on_found(),
-            Some(_) => {}
-            None => self.takes_fields |= is_shown && self.rules.is_ordered(),
-        }
+        self.guard_edit(name, &edit);
+        self.edits.insert(name.clone(), edit);
     }
 
     /// Puts fields into the data. Returns the number of new ones.
@@ -440,7 +345,7 @@ impl<'a> Draft<'a> {
         if let Data::Map(fields) = &mut self.data {
             fields.extend(new);
         } else {
-            if self.found.has_own_lifetime && self.rules.is_ordered() {
+            if self.found.has_own_lifetime && (self.rules.has_safety || self.rules.is_ordered) {
                 // Only a rewrite takes that lifetime away. It must not take a concurrent field.
                 self.rely_on_found();
                 self.is_replaced = true;
@@ -455,7 +360,7 @@ impl<'a> Draft<'a> {
         let before = self.fields()?.len();
         for name in names.iter().filter(|name| is_field_name(name)) {
             // Another client may add the field before this write.
-            if self.rules.is_ordered() || self.fields()?.contains_key(name) {
+            if self.rules.is_ordered || self.fields()?.contains_key(name) {
                 self.edit(name, Edit::Remove);
             }
         }
@@ -502,27 +407,6 @@ impl<'a> Draft<'a> {
     /// The `writes` of the map with one life that the write `id` has made.
     pub(crate) fn writes_of_copy(&self, id: PutId) -> Option<u128> {
         self.has_one_life().then(|| id.0.wrapping_mul(self.edits.len() as u128))
-    }
-
-    /// Counts the concurrent additions, which only the `quantities` of the write show, in a reply.
-    pub(crate) fn correct(
-        &self,
-        operation: &Operation,
-        reply: &Reply,
-        quantities: &BTreeMap<String, Option<i64>>,
-    ) -> Option<Reply> {
-        let name = match operation {
-            Operation::Increment(_) => COUNTER_FIELD,
-            Operation::IncrementField(name, _) => str::from_utf8(name).ok()?,
-            _ => return None,
-        };
-        let (Reply::Integer(own), false) = (reply, self.is_replaced) else { return None };
-        let expected = integer(self.fields().ok()?.get(name.as_bytes())?)?;
-        // A map that has expired since the read has no quantities left.
-        let is_lasting = self.expires_ms == NEVER || self.rules.one_life;
-        let quantity = quantities.get(name)?.filter(|it| *it != 0 || is_lasting)?;
-        let concurrent = quantity.checked_sub(expected)?;
-        own.checked_add(concurrent).map(Reply::Integer)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The one meaning that the port gives to all siblings of a key.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use bytes::Bytes;
 use dynkv_client::Sibling;
@@ -8,7 +9,7 @@ use dynkv_client::proto::{Field, PutId};
 
 use crate::operation::{Data, NEVER, Value};
 
-/// The metadata in which a conditional put keeps the [rank](Found::rank) that it has read.
+/// The metadata in which a put that depends on its read keeps its [`Descent`].
 pub(crate) const RANK: &str = "redis-rank";
 
 /// The put id of each value of the port begins with these bytes.
@@ -24,14 +25,40 @@ pub(crate) fn is_from_port(sibling: &Sibling) -> bool {
     sibling.put_id.0.to_be_bytes().starts_with(STAMP)
 }
 
+/// The place of a value among its siblings. The greatest one wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Descent {
+    /// The timestamp of the plain put from which the value descends. For a value that has found the
+    /// key absent, it is the latest timestamp that the key had.
+    pub(crate) rank: u64,
+    /// It grows with each change of the value since then, and is at least the ballot of a decided
+    /// one. So neither an `EXPIRE` nor the write of a lost ballot brings an older value back.
+    pub(crate) step: u64,
+}
+
+impl Descent {
+    /// Other clients can write metadata, too, so it never raises a rank.
+    fn of(value: &Sibling) -> Descent {
+        let text = value.meta.get(RANK).map_or("", String::as_str);
+        let (rank, step) = text.split_once('.').unwrap_or((text, ""));
+        let rank = value.time.as_u64().min(rank.parse().unwrap_or(u64::MAX));
+        Descent { rank, step: step.parse().unwrap_or(0) }
+    }
+}
+
+impl fmt::Display for Descent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.rank, self.step)
+    }
+}
+
 /// A key as it was read. Times are milliseconds since 1970, by the clocks of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Found {
     pub(crate) data: Data,
     pub(crate) expires_ms: u64,
     pub(crate) now_ms: u64,
-    /// The timestamp of the plain put from which the value descends; 0 if there is none.
-    pub(crate) rank: u64,
+    pub(crate) descent: Descent,
     /// The sum of the put ids. It differs after a write of the same data, too.
     pub(crate) writes: u128,
     /// When the last of the values expires that have lost against this one.
@@ -58,14 +85,15 @@ impl Found {
         let end = |it: &Sibling| it.expires_ms.unwrap_or(NEVER);
         found.writes = siblings.iter().map(|it| it.put_id.0).fold(0, u128::wrapping_add);
         found.has_elements = elements().next().is_some();
-        if let Some(winner) = values().max_by_key(|it| (rank(it), it.time, it.put_id)) {
+        if let Some(winner) = values().max_by_key(|it| (Descent::of(it), it.time, it.put_id)) {
             let meta = winner.meta.iter().filter(|(name, _)| *name != RANK);
             found.data = Data::Value(Value {
                 bytes: winner.value.clone(),
                 content_type: winner.content_type.clone(),
                 meta: meta.map(|(name, text)| (name.clone(), text.clone())).collect(),
             });
-            (found.expires_ms, found.rank) = (end(winner), rank(winner));
+            found.expires_ms = end(winner);
+            found.descent = Descent::of(winner);
             found.losers_end_ms = values().filter(|it| it.put_id != winner.put_id).map(end).max();
         } else if found.has_elements {
             let fields = Field::collect(elements()).into_iter();
@@ -83,7 +111,7 @@ impl Found {
             data: Data::Absent,
             expires_ms: NEVER,
             now_ms,
-            rank: 0,
+            descent: Descent::default(),
             writes: 0,
             losers_end_ms: None,
             has_elements: false,
@@ -99,12 +127,6 @@ impl Found {
         let has_late_loser = self.losers_end_ms > Some(expires_ms) && !self.has_elements;
         !self.is_shared && (self.is_uneven || has_late_loser)
     }
-}
-
-/// Other clients can write metadata, too, so it never raises a rank.
-fn rank(value: &Sibling) -> u64 {
-    let inherited = value.meta.get(RANK).and_then(|text| text.parse().ok());
-    value.time.as_u64().min(inherited.unwrap_or(u64::MAX))
 }
 
 fn shown(field: &Field) -> Bytes {

@@ -48,8 +48,7 @@ pub(crate) struct Keyspace<'a> {
 
 impl Keyspace<'_> {
     pub(crate) fn key<'a>(&'a self, name: &'a Bytes) -> Key<'a> {
-        let (client, deadline) = (self.guest.client(), self.allowance.deadline);
-        Key { client, bucket: self.bucket, name, deadline, reads_at_leader: false }
+        Key::new(self.guest.client(), self.bucket, name, self.allowance.deadline)
     }
 
     /// Counts a part of the replies against the memory of the gateway. It does not wait for memory,

@@ -1,11 +1,14 @@
 #![doc = include_str!("../README.md")]
 
+mod attempt;
+mod before_safety;
 mod buckets;
 mod command;
 mod draft;
 mod found;
 mod glob;
 mod health;
+mod job;
 mod keyspace;
 mod operation;
 mod overlap;
@@ -19,6 +22,7 @@ mod scope;
 mod session;
 mod sharing;
 mod store;
+mod turn;
 
 #[doc(hidden)]
 pub use request::read_in_pieces;

@@ -1,12 +1,9 @@
 //! The part of a command that concerns one key, and a key as Redis sees it.
 
 use std::collections::BTreeMap;
-use std::slice;
 
 use bytes::Bytes;
 use dynkv_client::proto::COUNTER_FIELD;
-
-use crate::reply::Reply;
 
 /// The expiry of a key that has none.
 pub(crate) const NEVER: u64 = u64::MAX;
@@ -179,28 +176,6 @@ impl Operation {
         self.shows_data() && !is_about_key
     }
 
-    /// The fields that it reads; `None` for all.
-    pub(crate) fn fields_read(&self) -> Option<&[Bytes]> {
-        match self {
-            Operation::Read(Read::Field(name) | Read::HasField(name)) => {
-                Some(slice::from_ref(name))
-            }
-            Operation::Read(Read::Fields(names)) => Some(names),
-            Operation::Read(Read::Exists | Read::Type | Read::Ttl { .. }) => Some(&[]),
-            Operation::Read(_) | Operation::GetExpire(_) => None,
-            _ => Some(&[]),
-        }
-    }
-
-    /// Whether it has given the key an expiry, if it has got this reply.
-    pub(crate) fn limits_life(&self, reply: &Reply) -> bool {
-        matches!(
-            (self, reply),
-            (Operation::Expire(life, _), Reply::Integer(1))
-            | (Operation::GetExpire(life), Reply::Bulk(_)) if *life != Life::Unlimited
-        )
-    }
-
     /// Whether it may run although no home replica has confirmed that the key is absent.
     pub(crate) fn only_adds(&self) -> bool {
         use Operation::{Discard, SetFields};
@@ -213,12 +188,25 @@ impl Operation {
         matches!(self, Delete | DeleteFields(_) | Discard | GetDelete)
     }
 
+    /// The approximate bytes that it adds; 0 if it only removes or prolongs.
+    pub(crate) fn added_bytes(&self) -> usize {
+        match self {
+            Operation::Set { value, .. } => 1 + value.len(),
+            Operation::SetFields(pairs) => pairs.iter().map(|(_, value)| 1 + value.len()).sum(),
+            Operation::Become { data, .. } => 1 + data.bytes(),
+            Operation::Increment(_) | Operation::IncrementField(..) => size_of::<i64>(),
+            _ => 0,
+        }
+    }
+
     /// Whether the operations of one job write nothing that depends on what they have read.
     pub(crate) fn are_blind(job: &[Operation]) -> bool {
         use Operation::{Delete, DeleteFields, Discard, Expire, GetExpire, Set, SetFields};
         let is_blind_write = |operation: &Operation| match operation {
             Set { only, returns_old, .. } => *only == Only::default() && !returns_old,
-            Delete | Discard | Expire(..) | GetExpire(_) | SetFields(_) | DeleteFields(_) => true,
+            Delete | Discard | Expire(..) | SetFields(_) | DeleteFields(_) => true,
+            // Beside other commands, it may show what they replace.
+            GetExpire(_) => job.len() == 1,
             _ => false,
         };
         job.iter().all(is_blind_write) || !job.iter().any(Operation::writes)

@@ -1,41 +1,36 @@
 //! The writes that wait for one key. They share a read and a write, instead of racing each other.
-//!
-//! Invariant: a job is written only if its connection was open after the read. Otherwise a client
-//! could give up a `SET` at a paused gateway, log out at another one, and the `SET` would then read
-//! the logout and replace it. A job that has read earlier is dropped, or is checked again.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_client::proto::Lifetime;
-use dynkv_client::{Client, Error, Fetched};
+use dynkv_client::Client;
 use dynkv_http::port::Peer;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use crate::draft::{Draft, not_shortened};
-use crate::found::Found;
-use crate::operation::{Copied, Data, NEVER, Operation, Read};
-use crate::plan::plan;
-use crate::rename::Assigned;
-use crate::reply::{Reply, TRY_AGAIN, UNKNOWN, bulk, error};
-use crate::sharing::run_first_jobs;
-use crate::store::{Basis, Failure, Key, Written, time_left};
+use crate::attempt::attempt;
+use crate::before_safety;
+use crate::buckets::has_safety;
+use crate::job::{Done, Job, refuse};
+use crate::operation::Operation;
+use crate::reply::{Reply, UNKNOWN};
+use crate::store::{Failure, Key, time_left};
 
 /// The jobs that share a write.
 const BATCH_MAX: usize = 128;
 
-/// After so many conflicts in a row, the nodes' word "invalid" is passed on.
+/// After so many refusals in a row, the nodes' word "invalid" is passed on.
 const INVALID_MAX: u32 = 3;
 
-/// How often a map gets its first expiry again. Another client may have deleted and created it.
-const EXPIRE_AGAIN_MAX: u32 = 3;
-
-/// The pause after a conflict is random, and at most this long for each conflict in a row.
+/// The pause after a refusal is random. Its limit grows by this time with each refusal in a row.
 const PAUSE: Duration = Duration::from_millis(1);
+
+/// After so many refusals in a row, a failure is more likely than a race, and the pauses are long.
+const RACES_MAX: u32 = 8;
+const LONG_PAUSE: Duration = Duration::from_millis(100);
 
 /// A bucket and a key.
 type Address = (Arc<str>, Bytes);
@@ -43,55 +38,6 @@ type Address = (Arc<str>, Bytes);
 /// A connection has one job for a key at a time, so the limit of connections bounds a queue.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Queues(Arc<Mutex<HashMap<Address, mpsc::UnboundedSender<Job>>>>);
-
-/// Operations of one connection that take effect together.
-struct Job {
-    operations: Vec<Operation>,
-    deadline: Instant,
-    /// The beginning of its first attempt that another write has refused.
-    starves_since: Option<Instant>,
-    /// The new key of a `RENAME` when its old key was last found unchanged.
-    checked: Option<Assigned>,
-    peer: Peer,
-    replies: oneshot::Sender<Result<Done, Reply>>,
-}
-
-impl Job {
-    /// The name and the `writes` of the old key, if this job copies it over other data.
-    fn copies_over(&self, found: &Found) -> Option<(&Bytes, u128)> {
-        let [Operation::Become { origin, .. }] = &self.operations[..] else { return None };
-        let is_other = found.data.exists() && origin.copied != Copied::Created(found.writes);
-        is_other.then_some((&origin.name, origin.writes))
-    }
-
-    /// Whether this job is a `RENAME` that would replace other data, although its old key has
-    /// changed. That data may be a newer copy, which another `RENAME` of the same key has made.
-    async fn is_outdated(
-        &mut self,
-        key: &Key<'_>,
-        read: &Fetched,
-        found: &Found,
-    ) -> Result<bool, Error> {
-        let Some((name, writes)) = self.copies_over(found) else { return Ok(false) };
-        let assigned = Assigned::of(&read.siblings);
-        let is_ordered = key.rules(found).is_ordered();
-        // Each further read before the write gives the writers of a busy key time to refuse it.
-        if self.checked.as_ref().is_some_and(|it| !assigned.may_be_copied_since(it, is_ordered)) {
-            return Ok(false);
-        }
-        let old = Box::pin(Key { name, ..*key }.read()).await?;
-        self.checked = Some(assigned);
-        Ok(old.writes != writes)
-    }
-}
-
-/// The outcome of a job.
-#[derive(Default)]
-pub(crate) struct Done {
-    /// One for each operation. A copy whose old key has changed is not run, and has none.
-    pub(crate) replies: Vec<Reply>,
-    pub(crate) copied: Copied,
-}
 
 impl Queues {
     /// Returns a reply for each operation, or one error for all.
@@ -102,9 +48,7 @@ impl Queues {
         peer: Peer,
     ) -> Result<Done, Reply> {
         let (replies, answered) = oneshot::channel();
-        let deadline = key.deadline;
-        let job = Job { operations, deadline, starves_since: None, checked: None, peer, replies };
-        self.push(key, job);
+        self.push(key, Job::new(operations, key.deadline, peer, replies));
         let text = "the gateway has stopped or crashed during the command: read the key";
         answered.await.unwrap_or_else(|_| Err(Reply::Error(UNKNOWN, text.into())))
     }
@@ -132,8 +76,10 @@ impl Queues {
         first: Job,
         mut arrivals: mpsc::UnboundedReceiver<Job>,
     ) {
-        // `alone`: the first jobs, which run one by one, because their common write was refused.
-        let (mut jobs, mut alone, mut conflicts) = (VecDeque::from([first]), 0_usize, 0);
+        let mut jobs = VecDeque::from([first]);
+        // So many of the first jobs run one by one, because their common write was refused.
+        let mut alone = 0_usize;
+        let mut refusals = 0;
         let mut is_contended = false;
         loop {
             {
@@ -144,124 +90,69 @@ impl Queues {
                     return;
                 }
             }
-            let count = if alone > 0 { 1 } else { jobs.len().min(BATCH_MAX) };
-            let mut batch: Vec<Job> = jobs.drain(..count).collect();
-            let begun = Instant::now();
-            let failure = attempt(&client, &address, &mut batch, is_contended).await.err();
-            match failure {
-                Some(Failure::Changed) => {
-                    conflicts += 1;
-                    // The other jobs may have shared only the guard of the first one.
-                    if let Some(first) = batch.first_mut() {
-                        first.starves_since.get_or_insert(begun);
-                        batch.rotate_left(1);
+            let has_safety = has_safety(&client.view());
+            let mut batch =
+                next_batch(&mut jobs, if alone > 0 { 1 } else { BATCH_MAX }, has_safety);
+            refuse(&mut batch, |job| match time_left(job.deadline) {
+                Ok(_) => Ok(()),
+                Err(error) => Err(job.refusal.clone().unwrap_or(error)),
+            });
+            let Some(deadline) = batch.iter().map(|job| job.deadline).min() else {
+                alone = alone.saturating_sub(1);
+                continue;
+            };
+            let key =
+                Key { client: &client, bucket: &address.0, name: &address.1, deadline, has_safety };
+            let attempted = if has_safety {
+                attempt(&key, &mut batch).await
+            } else {
+                Box::pin(before_safety::attempt(&key, &mut batch, is_contended)).await
+            };
+            match attempted {
+                Err(Failure::Refused(refusal)) if has_safety => {
+                    refusals += 1;
+                    batch.iter_mut().for_each(|job| job.refusal = Some(refusal.clone()));
+                    // Without a majority, the blind jobs must not wait for the decided ones.
+                    jobs.extend(batch.drain(..));
+                }
+                Err(Failure::Refused(_)) => refusals += 1,
+                Err(Failure::Invalid(_)) if refusals < INVALID_MAX => refusals += 1,
+                Err(Failure::Invalid(error) | Failure::Other(error)) => {
+                    if batch.len() > 1 && matches!(error.code(), Some("ERR" | "OOM")) {
+                        alone = batch.len();
+                    } else {
+                        refuse(&mut batch, |_| Err(error.clone()));
+                        refusals = 0;
                     }
                 }
-                Some(Failure::Invalid(_)) if conflicts < INVALID_MAX => conflicts += 1,
-                Some(Failure::Invalid(error) | Failure::Other(error)) => match error.code() {
-                    Some("ERR" | "OOM") if batch.len() > 1 => alone = batch.len(),
-                    _ => refuse(&mut batch, |_| Err(error.clone())),
-                },
-                None => conflicts = 0,
+                Ok(()) => refusals = 0,
             }
-            is_contended |= conflicts > 0;
+            is_contended |= refusals > 0;
             if batch.is_empty() {
-                (alone, conflicts) = (alone.saturating_sub(1), 0);
-            } else if conflicts > 1 {
-                sleep((PAUSE * conflicts.min(8)).mul_f64(rand::random())).await;
+                alone = alone.saturating_sub(1);
             }
             batch.into_iter().rev().for_each(|job| jobs.push_front(job));
-        }
-    }
-}
-
-/// Answers and removes the jobs that fail a check.
-fn refuse(batch: &mut Vec<Job>, check: impl Fn(&Job) -> Result<(), Reply>) {
-    for job in std::mem::take(batch) {
-        match check(&job) {
-            Ok(()) => batch.push(job),
-            Err(error) => drop(job.replies.send(Err(error))),
-        }
-    }
-}
-
-/// Reads the key, runs the jobs, and writes the result. Leaves the unanswered jobs in `batch`.
-async fn attempt(
-    client: &Client,
-    (bucket, name): &Address,
-    batch: &mut Vec<Job>,
-    is_contended: bool,
-) -> Result<(), Failure> {
-    refuse(batch, |job| time_left(job.deadline).map(drop));
-    let Some(deadline) = batch.iter().map(|job| job.deadline).min() else { return Ok(()) };
-    // Another node may take a life for ended a moment before the leader does.
-    let mut operations = batch.iter().flat_map(|job| &job.operations);
-    let reads_at_leader =
-        is_contended || operations.any(|it| matches!(it, Operation::Read(Read::Ttl { .. })));
-    let key = Key { client, bucket, name, deadline, reads_at_leader };
-    let only_adds = batch.iter().all(|job| job.operations[0].only_adds());
-    let deletes = batch.iter().flat_map(|job| &job.operations).any(Operation::deletes);
-    let read = key.read_for_write(only_adds, deletes).await;
-    let read = read.map_err(|error| Failure::Other(error.into()))?;
-    let read_at = Instant::now();
-    refuse(batch, |job| match job.peer.has_left() {
-        true => Err(error("the client has closed its side: keep it open until the reply")),
-        false if Instant::now() < deadline => Ok(()),
-        false => Err(Reply::Error(TRY_AGAIN, "the gateway was paused: repeat it".into())),
-    });
-    let found = key.found(&read);
-    if let Some(first) = batch.first_mut()
-        && let outdated @ (Ok(true) | Err(_)) = first.is_outdated(&key, &read, &found).await
-    {
-        drop(batch.remove(0).replies.send(outdated.map(|_| Done::default()).map_err(Reply::from)));
-        return Ok(());
-    }
-    let jobs = Vec::from_iter(batch.iter().map(|job| &job.operations[..]));
-    let (draft, replies) = run_first_jobs(&found, key.rules(&found), &jobs);
-    let starves_since = batch[..replies.len()].iter().filter_map(|job| job.starves_since).min();
-    let is_blind = jobs[..replies.len()].iter().all(|job| Operation::are_blind(job));
-    let basis = Basis::new(read, read_at, starves_since, is_blind);
-    let Written { id, quantities, touched, .. } = key.write(&basis, plan(&draft)).await?;
-    let prolonged = touched.and_then(|touched| draft.prolonged_value(&touched));
-    let has_kept_life = has_kept_life(&key, &draft).await?;
-    for (job, mut replies) in batch.drain(..replies.len()).zip(replies) {
-        let mut copied = Copied::Nothing;
-        for (operation, reply) in job.operations.iter().zip(&mut replies) {
-            if let Some(corrected) = draft.correct(operation, reply, &quantities) {
-                *reply = corrected;
-            } else if let (Operation::GetExpire(_), Some(value)) = (operation, &prolonged) {
-                *reply = bulk(value.clone());
-            } else if let Operation::Become { .. } = operation {
-                let id = id.filter(|_| job.copies_over(&found).is_none());
-                let writes = id.and_then(|id| draft.writes_of_copy(id));
-                copied = writes.map_or(Copied::ForGood, Copied::Created);
-            } else if has_kept_life && operation.limits_life(reply) {
-                *reply = not_shortened();
+            if refusals > 1 {
+                let is_long = has_safety && refusals > RACES_MAX;
+                let longest = if is_long { LONG_PAUSE } else { PAUSE * refusals.min(RACES_MAX) };
+                sleep(longest.mul_f64(rand::random())).await;
             }
         }
-        drop(job.replies.send(Ok(Done { replies, copied })));
     }
-    Ok(())
 }
 
-/// Whether a map without `one_life` has ignored its first expiry. After `PERSIST`, it has the
-/// latest possible one, which readers cannot tell from none.
-async fn has_kept_life(key: &Key<'_>, draft: &Draft<'_>) -> Result<bool, Failure> {
-    let lasts = |data: &Data, expires_ms| matches!(data, Data::Map(_)) && expires_ms == NEVER;
-    let Draft { found, is_replaced, expires_ms, .. } = *draft;
-    let is_first = !is_replaced && expires_ms != NEVER && lasts(&found.data, found.expires_ms);
-    if !is_first || draft.rules.one_life {
-        return Ok(false);
-    }
-    let unsure = |error| Failure::Other(Reply::from(error).after("the key may lack its expiry"));
-    for repeated in 0..=EXPIRE_AGAIN_MAX {
-        if repeated > 0 {
-            key.expire(Lifetime::UntilMs(expires_ms)).await.map_err(unsure)?;
-        }
-        let after = key.read().await.map_err(unsure)?;
-        if !lasts(&after.data, after.expires_ms) {
-            return Ok(false);
+/// Takes the first job, and further ones up to `count`. A blind job must not share the turn of a
+/// decided one, which a cut refuses.
+fn next_batch(jobs: &mut VecDeque<Job>, count: usize, has_turns: bool) -> Vec<Job> {
+    let is_blind = jobs.front().is_some_and(Job::is_blind);
+    let mut batch = Vec::new();
+    for _ in 0..jobs.len() {
+        let Some(job) = jobs.pop_front() else { break };
+        if batch.len() < count && (!has_turns || job.is_blind() == is_blind) {
+            batch.push(job);
+        } else {
+            jobs.push_back(job);
         }
     }
-    Ok(true)
+    batch
 }

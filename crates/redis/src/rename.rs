@@ -4,21 +4,29 @@
 //! removes only the elements of its own write, so the copy of another command stays.
 
 use std::collections::BTreeSet;
+use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_client::Sibling;
 use dynkv_client::proto::PutId;
+use tokio::time::sleep;
 
 use crate::command::Keyed;
+use crate::draft::Draft;
 use crate::found::Found;
 use crate::keyspace::{Allowance, Keyspace, OWN_BYTES};
 use crate::operation::{Copied, Data, Life, NEVER, Operation, Origin};
 use crate::reply::{OK, Reply, error};
-use crate::store::time_left;
+use crate::store::{Failure, Key, time_left};
+use crate::turn::Reading;
 
 /// The last part of the command's time is kept for taking the copy back.
 const TAKE_BACK_TIME: Duration = Duration::from_millis(700);
+
+/// Two commands that swap their keys wait for each other's turns. A random pause before the next
+/// try lets one of them go first.
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// The writes that have made the values of a key, or of its fields. Increments are not among them.
 pub(crate) struct Assigned(BTreeSet<PutId>);
@@ -73,11 +81,20 @@ impl Keyspace<'_> {
         to: &Bytes,
         copied: &mut Copied,
     ) -> Result<bool, Reply> {
+        let mut is_first = true;
         loop {
+            if !std::mem::take(&mut is_first) {
+                sleep(PAUSE_MAX.mul_f64(rand::random())).await;
+            }
             time_left(self.allowance.deadline)?;
-            let found = self.key(from).read().await?;
+            let old = self.key(from);
+            let mut reading = read_old(&old).await?;
+            let found = reading.found();
             if !found.data.exists() || from == to {
-                return Ok(found.data.exists());
+                match reading.store_read().await {
+                    Ok(()) => return Ok(found.data.exists()),
+                    Err(_) => continue,
+                }
             }
             let Found { writes, expires_ms, .. } = found;
             let life = match expires_ms {
@@ -86,7 +103,7 @@ impl Keyspace<'_> {
             };
             let is_default = matches!(found.data, Data::Map(_)) && !found.has_own_lifetime;
             let origin = Box::new(Origin { name: from.clone(), writes, copied: *copied });
-            let copy = Operation::Become { data: found.data, life, is_default, origin };
+            let copy = Operation::Become { data: found.data.clone(), life, is_default, origin };
             let mut done = self.queues.run(&self.key(to), vec![copy], self.guest.peer()).await?;
             if let Some(error) = done.replies.pop_if(|reply| reply.code().is_some()) {
                 return Err(error);
@@ -94,10 +111,30 @@ impl Keyspace<'_> {
                 continue;
             }
             *copied = done.copied;
-            let delete = Keyed::one(from, Operation::DeleteCopied { writes, expires_ms });
-            if self.run_one(delete).await? == Reply::Integer(1) {
+            let delete = Operation::DeleteCopied { writes, expires_ms };
+            if reading.has_turn() {
+                let mut draft = Draft::new(&found, old.rules(&found));
+                draft.run(slice::from_ref(&delete));
+                match reading.carry_out(&draft).await {
+                    Ok(_) => return Ok(true),
+                    Err(Failure::Other(error)) => return Err(error),
+                    Err(Failure::Refused(_) | Failure::Invalid(_)) => {}
+                }
+            }
+            if self.run_one(Keyed::one(from, delete)).await? == Reply::Integer(1) {
                 return Ok(true);
             }
         }
     }
+}
+
+/// Reads the old key. Its turn keeps other writers out until the copy is made, unless that takes
+/// too long. If no node gives a turn, the copy and the delete wait for theirs.
+async fn read_old<'a>(key: &'a Key<'a>) -> Result<Reading<'a>, Reply> {
+    if key.has_safety
+        && let Ok(reading) = Reading::decided(key, 0).await
+    {
+        return Ok(reading);
+    }
+    Ok(Reading::new(key, key.get().await?))
 }

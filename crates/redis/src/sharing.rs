@@ -2,106 +2,67 @@
 
 use crate::draft::{Draft, Rules};
 use crate::found::Found;
-use crate::operation::{Data, Operation};
-use crate::plan::plan;
+use crate::operation::Operation;
 use crate::reply::Reply;
 
 /// A draft, and the replies to each job that it has run.
-type Ran<'a> = (Draft<'a>, Vec<Vec<Reply>>);
+pub(crate) type Ran<'a> = (Draft<'a>, Vec<Vec<Reply>>);
 
-fn run_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Operation]]) -> Ran<'a> {
+pub(crate) fn run_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Operation]]) -> Ran<'a> {
     let mut draft = Draft::new(found, rules);
     let replies = jobs.iter().map(|job| draft.run(job)).collect();
     (draft, replies)
 }
 
-/// Runs the first job, and as many further ones as can share its write.
-pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Operation]]) -> Ran<'a> {
-    // A `RENAME` checks what its copy replaces, and may take back all that its write has made.
+/// The jobs before the first `RENAME`, or that one alone. It checks what its copy replaces, and may
+/// take back all that its write has made.
+pub(crate) fn up_to_copy<'a, 'b>(jobs: &'a [&'b [Operation]]) -> &'a [&'b [Operation]] {
     let is_copy = |job: &&[Operation]| matches!(job, [Operation::Become { .. }]);
-    let jobs = &jobs[..jobs.iter().position(is_copy).map_or(jobs.len(), |at| at.max(1))];
-    if matches!(found.data, Data::Value(_)) && !found.has_elements {
-        return run_jobs(found, rules, jobs);
-    }
+    &jobs[..jobs.iter().position(is_copy).map_or(jobs.len(), |at| at.max(1))]
+}
+
+/// Runs the first job, and as many further ones as can share its write. The logout of a map must
+/// end its life, so it shares no write with a later job, nor with one that has shown the map.
+pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Operation]]) -> Ran<'a> {
     let mut draft = Draft::new(found, rules);
     let mut replies = Vec::new();
-    // The jobs before this one have changed nothing, and are not in the draft.
-    let mut first = 0;
-    for (at, job) in jobs.iter().enumerate() {
-        let is_alone = found.has_elements && deletes_alone(job, rules);
-        if is_alone && at > 0 {
-            break;
-        }
-        let guards = (draft.is_guarded, draft.takes_fields);
+    for (at, job) in up_to_copy(jobs).iter().enumerate() {
+        let was_shown = draft.has_shown_content;
         replies.push(draft.run(job));
-        // The increments of other gateways can starve a guarded write, so no job gets a guard that
-        // it would not need by itself.
-        let has_new_guard = (draft.is_guarded, draft.takes_fields) != guards;
         let has_deleted = draft.is_replaced && !draft.data.exists();
-        // After a job that has shown the key, a logout would become a take, which ends no life.
-        let is_logout = has_deleted && Operation::are_blind(job);
-        if (has_new_guard || is_logout && draft.has_shown_content) && at > first {
-            replies.pop();
-            return (run_jobs(found, rules, &jobs[first..at]).0, replies);
+        let is_logout = has_deleted && !job.iter().any(Operation::shows_content);
+        let may_be_map = found.has_elements || !found.data.exists();
+        if is_logout && was_shown && may_be_map {
+            return run_jobs(found, rules, &jobs[..at]);
         }
-        let needs_no_write = has_new_guard && plan(&draft).is_empty();
-        if needs_no_write && draft.edits.is_empty() {
-            draft = Draft::new(found, rules);
-            first = at + 1;
-            continue;
-        }
-        // Together with later jobs, a delete would become a rewrite, which ends no life.
-        if is_alone || needs_no_write || has_deleted && found.has_elements {
+        if is_logout && found.has_elements {
             break;
         }
     }
     (draft, replies)
 }
 
-/// Whether the job deletes a map, and must not share that write. Without `one_life`, an increment
-/// could outlive the delete, and lack the `EXPIRE` of an earlier job. With regions, the guard of an
-/// earlier job would make the delete wait for the other region.
-fn deletes_alone(job: &[Operation], rules: Rules) -> bool {
-    if rules.is_ordered() {
-        job.last() == Some(&Operation::Delete)
-    } else {
-        job.contains(&Operation::Delete)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::tests::{ORDERED, REGIONS, found_after, parse_jobs};
+    use crate::plan::tests::{SAFETY, found_after, parse_jobs};
 
     #[test]
-    fn jobs_share_a_write_unless_that_adds_a_guard_or_hides_a_delete() {
+    fn jobs_share_a_write_unless_that_hides_a_logout() {
         let counter = "incr k";
-        let hash = "hset k a text";
-        let rewrites = "del k, hset k a 1; del k, hset k b 1";
-        for (before, jobs, rules, expected) in [
-            (counter, "incr k; incr k; set k 0; incr k", ORDERED, 2),
-            (counter, "set k 0; incr k; set k 1 get", ORDERED, 3),
-            (counter, "getdel k; incr k", ORDERED, 1),
-            (counter, "incr k; del k", ORDERED, 1),
-            (counter, "incr k; expire k 0", REGIONS, 1),
-            (counter, "set k 0 get; expire k 0", ORDERED, 1),
-            ("", "getdel k; getdel k; del k", ORDERED, 2),
-            (hash, "hincrby k a 1; hset k b 1", ORDERED, 2),
-            ("", "expire k 5; getex k ex 5; incr k; set k 0", ORDERED, 3),
-            ("", "incr k, hdel k value; incr k", ORDERED, 1),
-            (hash, "hset k b 1; hincrby k b 1; hdel k b", ORDERED, 3),
-            (hash, "hset k b 1; hget k a, hdel k a", ORDERED, 1),
-            (hash, rewrites, ORDERED, 2),
-            (hash, rewrites, REGIONS, 1),
-            ("set k 1", "incr k; getdel k; setnx k 1; setnx k 2", ORDERED, 4),
+        for (before, jobs, expected) in [
+            (counter, "incr k; getdel k; incr k; set k 0 get", 4),
+            (counter, "set k 0; del k; set k 1", 2),
+            (counter, "getex k ex 5; del k", 1),
+            (counter, "incr k; exists k, del k", 1),
+            ("", "getex k ex 5; del k", 1),
+            ("hset k a 1", "del k, hset k a 2; del k, hset k b 2", 2),
+            ("set k 1", "getex k ex 5; del k; set k 2", 3),
         ] {
             let parsed = parse_jobs(jobs);
-            let found = found_after(before, rules);
+            let found = found_after(before, SAFETY);
             let slices = Vec::from_iter(parsed.iter().map(Vec::as_slice));
-            let (draft, replies) = run_first_jobs(&found, rules, &slices);
-            assert_eq!(replies.len(), expected, "{jobs}");
-            assert!(expected == 1 || !found.has_elements || !draft.is_guarded, "{jobs}");
+            assert_eq!(run_first_jobs(&found, SAFETY, &slices).1.len(), expected, "{jobs}");
         }
     }
 }

@@ -14,13 +14,8 @@ from servers import Error, exchange, failure
 # Lifetimes are multiples of this time, so that the duration of a test does not matter.
 PERIOD_S = 100_000
 
-# The promise leaves out these replies.
-UNPROMISED = re.compile("HSET|HDEL|DEL|EXPIRE|PERSIST|TTL")
-# It covers these only in a MULTI that deletes or replaces the key.
+# The promise leaves out the replies to calls that have only these commands.
 READS = re.compile("GET |HGET")
-REPLACES = re.compile(r"DEL|GETDEL|SET k \S+$")
-# These follow the lifetime that they have read.
-DEPENDS_ON_LIFETIME = re.compile(r"PERSIST|EXPIRE k \d+ \w+")
 
 
 @dataclass(frozen=True)
@@ -70,12 +65,7 @@ def state_of(wire, key):
 
 
 def promised(commands, replies):
-    replaces = any(map(REPLACES.match, commands))
-    return [
-        reply
-        for command, reply in zip(commands, replies, strict=True)
-        if not UNPROMISED.match(command) and (replaces or not READS.match(command))
-    ]
+    return () if all(map(READS.match, commands)) else replies
 
 
 class Judge:
@@ -105,13 +95,11 @@ class Judge:
 
     def has_order(self, first, clients, last, idle):
         """The `idle` calls may be left out."""
-        commands = [command for calls in clients for call in calls for command in call.commands]
-        has_lifetime = not any(map(DEPENDS_ON_LIFETIME.match, commands))
 
         @cache
         def search(state, left):
             if not any(left):
-                return state == last if has_lifetime else state[0] == last[0]
+                return state == last
             for call, rest in next_calls(left):
                 replies, after = self.step(state, call.commands)
                 fits = promised(call.commands, replies) == promised(call.commands, call.replies)

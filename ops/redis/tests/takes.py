@@ -1,4 +1,4 @@
-"""Judges the increments and takes of one key while a fault lasts (promise 17).
+"""Judges the increments and takes of one key that have no common order (promise 17).
 
 Each increment of a key adds another power of two. So a number tells which increments it has.
 """

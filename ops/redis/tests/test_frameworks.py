@@ -201,6 +201,22 @@ class OnDev(Frameworks, unittest.TestCase):
         self.assertIn("Redis Cluster", told.stderr)
 
 
+class InRegions(unittest.TestCase):
+    ca = ""
+    django = Frameworks.django
+
+    def test_django_logs_in_and_counts_on_both_sides_of_a_cut(self):
+        dev = Dev(type(self), "--regions east,west", real_limits=True)
+        dev.run("bucket set redis local_decisions=true")
+        dev.run("dev cut east west --dir dev")
+        for region, address in dev.ready["redis_ports"].items():
+            visit = self.django(f"redis://{address}")
+            pages = "/login", "/cycle", "/me", "/logout"
+            self.assertEqual([visit(page) for page in pages], ["ada", "ada", "ada", ""])
+            self.assertEqual([cache.add(region, 1), cache.add(region, 9)], [True, False])
+            self.assertEqual(cache.incr(region), 2)
+
+
 class WithOverlap(OnDev):
     options = "--redis-overlap"
 

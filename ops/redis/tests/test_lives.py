@@ -301,7 +301,7 @@ class Cut(unittest.TestCase):
 
     def test_logout_and_lifetimes_outlast_a_cut(self):
         dev = Dev(type(self), "--regions east,west", real_limits=True)
-        dev.run("bucket set redis quorum=local")
+        dev.run("bucket set redis quorum=local local_decisions=true")
         east, west = dev.connect("east"), dev.connect("west")
         for key in "ended", "again", "shortened":
             in_multi(east, f"HSET {key} user ada", f"EXPIRE {key} 9000")

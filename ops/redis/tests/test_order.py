@@ -22,9 +22,8 @@ OF_STRINGS = f"GET k; SET k n XX; SET k n XX GET; SET k n XX KEEPTTL; {LIFETIMES
 class Kind:
     """The commands of a race. A semicolon parts the choices, and a comma the commands of a MULTI.
 
-    No kind mixes what the promise leaves out: a plain SET of a string with conditional writes,
-    GETEX with counters, or strings with maps. SET makes an absent key a string, and INCRBY makes it
-    a counter.
+    No kind mixes what the promise leaves out: a plain SET of a string with decided commands, or
+    strings with maps. SET makes an absent key a string, and INCRBY makes it a counter.
     """
 
     creation: str
@@ -38,7 +37,10 @@ HASHES = Kind(
     "HINCRBY k f n; HGET k f; HGETALL k; HGETALL k, DEL k; DEL k, HSET k f n, EXPIRE k t;"
     + LIFETIMES,
 )
-COUNTERS = Kind("INCRBY k n", f"INCRBY k n; INCRBY k n; DECRBY k n; GETDEL k; DEL k; {OF_STRINGS}")
+COUNTERS = Kind(
+    "INCRBY k n",
+    f"INCRBY k n; INCRBY k n; DECRBY k n; GETDEL k; DEL k; GETEX k EX t; {OF_STRINGS}",
+)
 RESET_COUNTERS = Kind(
     "INCRBY k n",
     f"INCRBY k n; INCRBY k n; DECRBY k n; SET k n; SET k n EX t; SETNX k n; {OF_STRINGS}",

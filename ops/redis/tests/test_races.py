@@ -301,7 +301,7 @@ class Regions(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.dev = Dev(cls, "--regions east,west", real_limits=True)
-        cls.dev.run("bucket set redis quorum=local")
+        cls.dev.run("bucket set redis quorum=local local_decisions=true")
         cls.east, cls.west = cls.dev.connect("east"), cls.dev.connect("west")
 
     def play(self, words):
@@ -357,6 +357,7 @@ class Regions(unittest.TestCase):
             for command in (
                 *("GET s", "SET s v EX 900", "SET s w EX 900", "EXPIRE s 900", "EXPIRE s 999"),
                 *("HSET h f v", "EXPIRE h 900", "HSET h f w", "HGETALL h", "INCR c"),
+                *("SET l v NX EX 900", "SET l w NX", "GETDEL l", "GETDEL l", "DEL s"),
             ):
                 (name, key, *rest), begun = command.split(), time.monotonic()
                 self.assertNotIsInstance(self.east(name, f"{key}{number}", *rest), Error)

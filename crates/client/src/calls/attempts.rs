@@ -28,6 +28,9 @@ pub(crate) enum RetryPolicy {
     Read,
     /// Like `Read`, with longer attempts: a page of a listing takes long on slow disks.
     Page,
+    /// Like `Read`, for the beginning or the end of a turn. It waits in the queue of a node while
+    /// that node is steady, and asks each node once.
+    Turn,
     /// Always, with the same put id and marked as a retry, so that it takes effect once.
     Put,
     /// Like `Put`, for a conditional write. It has one attempt at a time, so that a node can tell
@@ -42,7 +45,7 @@ pub(crate) enum RetryPolicy {
 
 impl RetryPolicy {
     pub(crate) fn only_reads(self) -> bool {
-        matches!(self, RetryPolicy::Read | RetryPolicy::Page)
+        matches!(self, RetryPolicy::Read | RetryPolicy::Page | RetryPolicy::Turn)
     }
 }
 
@@ -230,7 +233,7 @@ impl Attempts {
     pub(crate) fn limit(&self, left: Duration, farthest: Duration) -> Duration {
         let share = match self.policy {
             RetryPolicy::Read => 2 << 2u32.saturating_sub(self.count),
-            RetryPolicy::Page => 2,
+            RetryPolicy::Page | RetryPolicy::Turn => 2,
             RetryPolicy::Put if self.asks_same_node => 4,
             RetryPolicy::Put | RetryPolicy::Promised => 2,
             RetryPolicy::Once | RetryPolicy::AtMostOnce => 1,
@@ -261,7 +264,7 @@ impl Attempts {
             AttemptError::NoAnswer(message) => {
                 let error = NodeError { node, code: None, message };
                 match self.policy {
-                    RetryPolicy::Read | RetryPolicy::Page => {
+                    RetryPolicy::Read | RetryPolicy::Page | RetryPolicy::Turn => {
                         self.silent = Some(error);
                         NextStep::NextNode
                     }

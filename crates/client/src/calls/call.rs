@@ -32,12 +32,12 @@ const ANSWER_SHARE: u32 = 10;
 const LAST_ATTEMPT_SHARE: u32 = 8;
 
 /// The end of a call that a node has answered.
-struct Answered {
-    node: NodeId,
+pub(crate) struct Answered {
+    pub(crate) node: NodeId,
     /// Whether the node has answered an attempt that was not sent as a retry.
     is_first: bool,
     /// Whether another node got the request later, and may still act on it.
-    is_overtaken: bool,
+    pub(crate) is_overtaken: bool,
 }
 
 type ReadFrame<'a> = dyn FnMut(&Frame) -> Result<Answer<()>, AttemptError> + Send + 'a;
@@ -74,19 +74,22 @@ impl Inner {
         request: impl FnMut(u32, &Attempts) -> Frame + Send,
         read: impl Fn(&Frame) -> Result<Answer<T>, AttemptError> + Send,
     ) -> Result<T, Error> {
-        self.call_overtaking(routing, false, request, read).await.map(|(value, _)| value)
+        self.call_overtaking(routing, Instant::now(), false, request, read)
+            .await
+            .map(|(value, _)| value)
     }
 
-    /// Like [`call`](Inner::call). Also returns whether another node got the request later, and may
-    /// still act on it. A request that `needs_mark` accepts only the answer to a retry, once it has
-    /// sent one.
+    /// Like [`call`](Inner::call). Also returns how the call has ended. A request that
+    /// `needs_mark` accepts only the answer to a retry, once it has sent one. Its caller has been
+    /// waiting since `began_at`.
     pub(crate) async fn call_overtaking<T: Send>(
         &self,
         routing: Routing,
+        began_at: Instant,
         needs_mark: bool,
         mut request: impl FnMut(u32, &Attempts) -> Frame + Send,
         read: impl Fn(&Frame) -> Result<Answer<T>, AttemptError> + Send,
-    ) -> Result<(T, bool), Error> {
+    ) -> Result<(T, Answered), Error> {
         let mut kept = None;
         let slot = &mut kept;
         let call = Call {
@@ -100,24 +103,23 @@ impl Inner {
             },
             attempts: Attempts::new(routing.retry),
             open: OpenAttempts::default(),
-            began_at: Instant::now(),
+            began_at,
             time: Time::Enough,
             left: None,
         };
-        let is_overtaken = call.run(needs_mark).await?;
-        Ok((kept.expect("a call is answered only after `read` has succeeded"), is_overtaken))
+        let answered = call.run(needs_mark).await?;
+        Ok((kept.expect("a call is answered only after `read` has succeeded"), answered))
     }
 }
 
 impl Call<'_> {
-    /// Returns whether the answer has overtaken another attempt.
-    async fn run(mut self, needs_mark: bool) -> Result<bool, Error> {
+    async fn run(mut self, needs_mark: bool) -> Result<Answered, Error> {
         let Some(answered) = self.until_answered().await else { return Err(self.into_error()) };
         let lacks_mark = needs_mark && answered.is_first && answered.is_overtaken;
         if lacks_mark && Box::pin(self.repeat_at(answered.node)).await.is_none() {
             return Err(self.into_error());
         }
-        Ok(answered.is_overtaken)
+        Ok(answered)
     }
 
     /// Asks the node that has carried out the first attempt of a put again. Its answer has no mark,
@@ -138,6 +140,8 @@ impl Call<'_> {
                 Ok(answered) => return Some(answered),
                 Err(NextStep::GiveUp) => break,
                 Err(NextStep::RefreshView) => continue,
+                // Its caller may have other commands that need fewer replicas.
+                Err(_) if self.routing.retry == RetryPolicy::Turn => break,
                 Err(NextStep::SameNode | NextStep::NextNode) => {}
             }
             let left = self.time_left();
@@ -235,6 +239,10 @@ impl Call<'_> {
             && let Break(ended) = self.meanwhile(sleep_until(moment)).await
         {
             return ended;
+        }
+        // No other node has the turn. Only the repetition of a blind write can do without it.
+        if routing.turn_at().is_some() && self.attempts.count() > 0 && !self.attempts.is_retry() {
+            return Err(NextStep::GiveUp);
         }
         let left = self.time_left();
         if left.is_zero() || left < ATTEMPT_LIMIT_MIN && self.attempts.count() > 0 {
@@ -349,6 +357,9 @@ impl Call<'_> {
         if step != Step::Hedge(Cause::Quiet) {
             inner.redirects.lock().failed(node);
         }
+        if matches!(step, Step::Abandon | Step::Hedge(Cause::Failed)) {
+            self.leave_turn(node);
+        }
         if step == Step::Abandon {
             self.left = Some(watch);
             let error = AttemptError::NoAnswer(format!("no answer for {} ms", waited.as_millis()));
@@ -424,9 +435,23 @@ impl Call<'_> {
     }
 
     fn failed(&mut self, node: NodeId, error: AttemptError) -> NextStep {
+        if matches!(error, AttemptError::NotSent(_)) && self.time == Time::Enough {
+            self.leave_turn(node);
+        }
         self.inner.note_error(node, &error, self.time);
         self.trace(|trace| trace.failed(node, &error));
         self.attempts.record(node, error)
+    }
+
+    /// Sends the next turns to another leader, if this request belongs to a turn.
+    fn leave_turn(&mut self, node: NodeId) {
+        if self.routing.retry == RetryPolicy::Turn {
+            // The ballot of the next leader would overtake a turn that this one still gives.
+            self.open = OpenAttempts::default();
+        } else if self.routing.turn_at().is_none() {
+            return;
+        }
+        self.inner.health.lock().ban(node, Instant::now());
     }
 
     fn trace(&self, note: impl FnOnce(&Trace)) {

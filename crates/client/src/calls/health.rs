@@ -25,6 +25,10 @@ const PENALTY_HALF_LIFE: Duration = Duration::from_secs(2);
 /// A smaller penalty no longer keeps a node from being preferred or measured.
 const PENALTY_MIN: Duration = Duration::from_millis(50);
 
+/// A node that has not reacted in a turn leads nothing for this time, even if it answers again. One
+/// that loses packets would otherwise get the same command once more.
+const BAN: Duration = Duration::from_secs(1);
+
 /// A node in the client's process is asked first unless it takes this many times as long as
 /// another one. Latencies vary by more than the hop that it saves.
 const DIRECT_FACTOR: u32 = 4;
@@ -90,6 +94,8 @@ struct NodeHealth {
     /// For all failures, and for those with enough time. Only these move a leader.
     penalty: Penalty,
     penalty_as_leader: Penalty,
+    /// Until when it leads nothing.
+    banned_until: Option<Instant>,
     /// Whether another replica has led in its place when it was last the first one.
     is_left: bool,
     /// Whether the node is in this process, and gets its requests in memory.
@@ -154,6 +160,15 @@ impl Health {
         }
     }
 
+    /// Records that `node` has not reacted in a turn.
+    pub(crate) fn ban(&mut self, node: NodeId, now: Instant) {
+        self.nodes.entry(node).or_default().banned_until = Some(now + BAN);
+    }
+
+    pub(crate) fn is_banned(&self, node: NodeId, now: Instant) -> bool {
+        self.nodes.get(&node).is_some_and(|node| Some(now) < node.banned_until)
+    }
+
     /// The next step of an attempt whose node has this liveness.
     pub(crate) fn decide(
         &mut self,
@@ -179,6 +194,7 @@ impl Health {
     pub(crate) fn may_lead(&self, node: NodeId, now: Instant) -> bool {
         self.nodes.get(&node).is_none_or(|node| node.penalty_as_leader.left(now) < PENALTY_MIN)
             && !self.doubts.is_stuck_leader(node, now)
+            && !self.is_banned(node, now)
     }
 
     /// Moves the sick ones of these home replicas to the end, and keeps the order of the others.

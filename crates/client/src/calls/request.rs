@@ -50,7 +50,8 @@ pub(crate) enum Tier {
 #[derive(Clone, Debug)]
 pub(crate) struct Routing {
     pub(crate) target: Target,
-    /// The node to ask first, if it is a candidate and in good health.
+    /// The node to ask first, if it is a candidate and in good health. In place of a leader, it is
+    /// [always](Routing::turn_at) the first.
     pub(crate) preferred: Option<NodeId>,
     pub(crate) retry: RetryPolicy,
     pub(crate) class: Class,
@@ -59,6 +60,13 @@ pub(crate) struct Routing {
     pub(crate) repeat_after: Option<Instant>,
     /// Where the steps are recorded, if the caller wants to see them.
     pub(crate) trace: Option<Trace>,
+}
+
+impl Routing {
+    /// The node that has given the turn which this request ends.
+    pub(crate) fn turn_at(&self) -> Option<NodeId> {
+        self.preferred.filter(|_| matches!(self.target, Target::Leader(_)))
+    }
 }
 
 /// A decoded successful answer.
@@ -122,6 +130,10 @@ impl Inner {
                     _ => self.rank(direct, preferred),
                 };
                 self.near_first(view, &mut nodes, matches!(routing.target, Target::Leader(_)));
+                if let Some(first) = routing.turn_at() {
+                    nodes.retain(|(node, _)| *node != first);
+                    nodes.insert(0, (first, self.pool.reach(first)));
+                }
                 if !forwarding.is_empty() {
                     nodes.extend(self.rank(forwarding, None));
                 }

@@ -89,7 +89,8 @@ impl Inner {
         }
         let region = self.region(view);
         let needs_scope = match frame.kind {
-            GET | PUT | PUT_WITH | RESTORE | EDIT_MAP | TOUCH | LIST | LIST_ALL | LIST_MANY => {
+            GET | PUT | PUT_WITH | RESTORE | EDIT_MAP | TOUCH | TAKE_TURN | LIST | LIST_ALL
+            | LIST_MANY => {
                 match self.quorum {
                     None => region.is_some(),
                     // It needs no scope as long as there is no quorum to override.

@@ -54,6 +54,10 @@ const CONDITION_WAIT: Duration = Duration::from_millis(50);
 /// It then waits until this time after its beginning for the answer of that leader.
 pub(crate) const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
 
+/// The request for a turn leaves a quiet leader after this time, because its write may have to wait
+/// there again. It stays with a steady leader, whose queue may be long.
+const TURN_WAIT: Duration = SILENT_MIN;
+
 /// A write that cannot be repeated waits for a node that is gone or falters until these times after
 /// its beginning, and after it was sent.
 const ONCE_WAIT: Duration = Duration::from_millis(220);
@@ -183,6 +187,9 @@ impl Waiting {
             RetryPolicy::Read | RetryPolicy::Page | RetryPolicy::Put => self.hedge(doubts, facts),
             RetryPolicy::Promised if facts.liveness >= Liveness::Faltering => {
                 abandon_at(self.sent_at + CONDITION_WAIT)
+            }
+            RetryPolicy::Turn if facts.liveness >= Liveness::Quiet => {
+                abandon_at(self.sent_at + TURN_WAIT + 4 * self.farthest + slack())
             }
             RetryPolicy::AtMostOnce if facts.liveness == Liveness::Gone => give_up(Duration::ZERO),
             RetryPolicy::AtMostOnce if facts.liveness == Liveness::Faltering => {

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
 use crate::calls::request::{Answer, Routing, Target};
 use crate::inner::Inner;
-use crate::{Error, Trace};
+use crate::{Error, Trace, Turn};
 
 /// Where a write goes, and how it may be repeated.
 pub(crate) struct Route {
@@ -23,6 +23,8 @@ pub(crate) struct Route {
     pub(crate) deadline: Instant,
     pub(crate) repeat_after: Option<Instant>,
     pub(crate) trace: Option<Trace>,
+    /// The turn that its first attempt ends.
+    pub(crate) turn: Option<Turn>,
 }
 
 /// One attempt of a write.
@@ -48,8 +50,16 @@ impl Inner {
         mut attempt: impl FnMut(u32, &Attempts) -> Attempt + Send,
         read: impl Fn(&Frame) -> Result<Answer<T>, AttemptError> + Send,
     ) -> Result<Written<T>, Error> {
-        let Route { partition, preferred, retry, deadline, repeat_after, trace, .. } = route;
-        let target = if route.is_at_leader { Target::Leader } else { Target::Partition }(partition);
+        let Route { partition, mut retry, deadline, repeat_after, trace, turn, .. } = route;
+        let (target, preferred) = if route.is_at_leader || turn.is_some() {
+            (Target::Leader(partition), turn.map(|turn| turn.node))
+        } else {
+            (Target::Partition(partition), route.preferred)
+        };
+        // A repetition would have no ballot.
+        if retry == RetryPolicy::Put && turn.is_some_and(|turn| turn.ballot.is_some()) {
+            retry = RetryPolicy::AtMostOnce;
+        }
         let class = Class::Foreground;
         let routing = Routing { target, preferred, retry, class, deadline, repeat_after, trace };
         let mut first_until = None;
@@ -60,15 +70,20 @@ impl Inner {
             is_repeated |= attempts.is_retry();
             first_until = first_until.or(early_until);
             latest_until = early_until;
-            frame
+            let Some(turn) = turn.filter(|_| !attempts.is_retry()) else { return frame };
+            let mut scope = self.scope(&self.view());
+            scope.turn = Some(turn.id);
+            scope.wrap(frame)
         };
-        let written = self.call_overtaking(routing, route.needs_mark, request, read).await;
+        let began_at = turn.map_or_else(Instant::now, |turn| turn.asked_at);
+        let written =
+            self.call_overtaking(routing, began_at, route.needs_mark, request, read).await;
         let is_unknown = written.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown);
         let abandoned_until =
             if is_unknown { latest_until } else { first_until.filter(|_| is_repeated) };
         if let Some(moment) = abandoned_until {
             sleep_until(moment).await;
         }
-        written.map(|(value, is_overtaken)| Written { value, is_overtaken })
+        written.map(|(value, answered)| Written { value, is_overtaken: answered.is_overtaken })
     }
 }

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{
     AttemptTimes, Buckets, ContextToken, Digest, Element, FailureCode, Frame, GetReply, Hops,
-    Lifetime, Lives, MapLife, Outcome, PutId, Quorum, ReadPurpose, Touch, display_dot, tag_of,
+    Lifetime, Lives, MapLife, Outcome, PutId, Quorum, ReadPurpose, TakeTurn, Touch, display_dot,
+    tag_of,
 };
 use dynkv_ring::Position;
 use dynkv_vclock::HybridTime;
@@ -22,7 +23,7 @@ use crate::calls::request::{Answer, Routing, Target, read_reply};
 use crate::calls::write::{Attempt, Route};
 use crate::data::key::check_key;
 use crate::inner::{Inner, deadline};
-use crate::{Context, Error, Trace};
+use crate::{Context, Error, Trace, Turn, TurnRequest};
 
 /// A read, created by [`Client::get`](crate::Client::get). Await it to send it.
 ///
@@ -59,6 +60,8 @@ pub struct Get {
     needs_whole_r: bool,
     has_life: bool,
     is_at_leader: bool,
+    wanted_turn: Option<TurnRequest>,
+    ended_turn: Option<Turn>,
 }
 
 impl Get {
@@ -80,6 +83,8 @@ impl Get {
             needs_whole_r: false,
             has_life: false,
             is_at_leader: false,
+            wanted_turn: None,
+            ended_turn: None,
         }
     }
 
@@ -194,6 +199,20 @@ impl Get {
         self
     }
 
+    /// For the Redis port: waits for the [turn](Fetched::turn) of the key at its leader.
+    #[doc(hidden)]
+    pub fn in_turn(mut self, request: TurnRequest) -> Get {
+        self.wanted_turn = Some(request);
+        self.at_leader()
+    }
+
+    /// For the Redis port: lets a [touch](Get::touch) end this turn, and fail if it has passed.
+    #[doc(hidden)]
+    pub fn ending(mut self, turn: Option<Turn>) -> Get {
+        self.ended_turn = turn;
+        self
+    }
+
     /// The number of replicas to fall back on, if it is below the bucket's `r`.
     fn smaller_r(&self) -> Option<u8> {
         if !self.is_for_write || self.r.is_some() || self.needs_whole_r {
@@ -233,7 +252,7 @@ impl Get {
 
     async fn run(self) -> Result<Fetched, Error> {
         let Get { inner, bucket, key, mut r, mut pr, all_but, timeout, trace, .. } = self;
-        let Get { touch, w, purpose, deadline_ms, is_at_leader, .. } = self;
+        let Get { touch, w, purpose, deadline_ms, is_at_leader, wanted_turn, .. } = self;
         check_key(&bucket, &key)?;
         let deadline = deadline(&inner, timeout);
         inner.ensure_founded(deadline).await?;
@@ -261,12 +280,16 @@ impl Get {
             hops: Hops::default(),
             trace: trace.is_some(),
         };
-        let mut request = |timeout_ms, _: &Attempts| {
+        let mut request = |timeout_ms, attempts: &Attempts| {
             message.timeout_ms = timeout_ms;
             let body = purpose.map(ReadPurpose::to_body).unwrap_or_default();
-            let frame = match touch {
-                None => Frame::new(&message, body),
-                Some(lifetime) => {
+            let frame = match (touch, wanted_turn) {
+                (None, None) => Frame::new(&message, body),
+                (None, Some(TurnRequest { is_decided, bytes })) => {
+                    let is_first = attempts.count() == 0 && !inner.has_banned_a_home(partition);
+                    Frame::new(&TakeTurn::new(message.clone(), is_decided, bytes, is_first), body)
+                }
+                (Some(lifetime), _) => {
                     Frame::new(&Touch { get: message.clone(), lifetime, w, deadline_ms }, body)
                 }
             };
@@ -285,6 +308,7 @@ impl Get {
                 deadline,
                 repeat_after: None,
                 trace,
+                turn: self.ended_turn,
             };
             let attempt = |timeout_ms, attempts: &Attempts| Attempt {
                 frame: request(timeout_ms, attempts),
@@ -297,13 +321,16 @@ impl Get {
             let routing = Routing {
                 target: target(partition),
                 preferred: None,
-                retry: RetryPolicy::Read,
+                retry: if wanted_turn.is_some() { RetryPolicy::Turn } else { RetryPolicy::Read },
                 class: Class::Foreground,
                 deadline,
                 repeat_after: None,
                 trace,
             };
-            inner.call(routing, request, read).await?
+            match wanted_turn {
+                Some(_) => Box::pin(inner.take_turn(routing, request)).await?,
+                None => inner.call(routing, request, read).await?,
+            }
         };
         // Only a coordinator of the last release gives such an answer.
         if fetched.is_absent() && fetched.homes == 0 && purpose != Some(ReadPurpose::BeforePut) {
@@ -390,6 +417,7 @@ pub(crate) fn fetched(reply: GetReply, mut body: Bytes) -> Result<Answer<Fetched
         homes: reply.homes,
         concurrent_delete: reply.concurrent_delete,
         has_own_lifetime,
+        turn: None,
     };
     Ok(Answer {
         is_partial: false,
@@ -424,6 +452,9 @@ pub struct Fetched {
     /// Whether the key is a map with [one life](Fetched::has_one_life) whose lifetime a caller has
     /// set or removed. The bucket's `ttl` then leaves it alone.
     pub has_own_lifetime: bool,
+    /// For the Redis port: the turn that the read has begun.
+    #[doc(hidden)]
+    pub turn: Option<Box<Turn>>,
 }
 
 impl Fetched {

@@ -21,7 +21,7 @@ use crate::calls::write::{Attempt, Route};
 use crate::data::key::check_key;
 use crate::data::put;
 use crate::inner::{Inner, deadline};
-use crate::{Context, Error, Get, MapContext, Stored};
+use crate::{Context, Error, Get, MapContext, Stored, Turn};
 
 /// The repetition of a change [is late](ChangeMap::on_unread) after this time.
 const REPETITION_TIME: Duration = Duration::from_millis(250);
@@ -70,6 +70,8 @@ pub struct ChangeMap {
     is_ordered: bool,
     is_rewrite: bool,
     has_life: bool,
+    spares_unread: bool,
+    turn: Option<Turn>,
     /// The rule of the first attempt, and the moment from which that attempt is late.
     unread: Option<(Unread, Instant)>,
     retry: bool,
@@ -102,6 +104,8 @@ impl ChangeMap {
             is_ordered: false,
             is_rewrite: false,
             has_life: false,
+            spares_unread: false,
+            turn: None,
             unread: None,
             retry: false,
             r: None,
@@ -154,10 +158,8 @@ impl ChangeMap {
     /// Like [`clear`](ChangeMap::clear), but the map keeps its life, so a concurrent delete still
     /// ends it. Its lifetime begins anew, as that of a new map.
     ///
-    /// The change fails with [`FailureCode::Context`] if the [leader](ChangeMap::at_leader) has an
-    /// element that was not read. If both changes are [without an id](ChangeMap::without_id), it
-    /// replaces that element instead, however late it arrives: [`on_unread`](ChangeMap::on_unread)
-    /// has safer rules.
+    /// It leaves the elements that were not read. In a cluster without the feature `safety`, the
+    /// [leader](ChangeMap::at_leader) may refuse the change or replace them instead.
     pub fn rewrite(mut self) -> ChangeMap {
         self.is_rewrite = true;
         self.clear().at_leader()
@@ -223,6 +225,15 @@ impl ChangeMap {
         self
     }
 
+    /// For the Redis port: replaces no lifetime that was not read. It ends the turn, if there is
+    /// one, and fails if that has passed.
+    #[doc(hidden)]
+    pub fn ending(mut self, turn: Option<Turn>) -> ChangeMap {
+        self.spares_unread = true;
+        self.turn = turn;
+        self
+    }
+
     /// Sends the change to the replica that takes the map's increments. Such changes see each
     /// other's lifetimes, except across regions or in a failover. Default: the fastest replica.
     pub fn at_leader(mut self) -> ChangeMap {
@@ -230,22 +241,23 @@ impl ChangeMap {
         self
     }
 
-    /// Fails with [`FailureCode::Context`] unless the key still has this
+    /// For the Redis port of a cluster without `safety`: fails unless the key still has this
     /// [tag](crate::Fetched::tag). It is refused together with [`restore`](ChangeMap::restore).
     ///
     /// Only the [leader](ChangeMap::at_leader) checks the tag, after it has read a majority. So
     /// unlike with a conditional put, two writers can pass across regions or in a failover.
+    #[doc(hidden)]
     pub fn expect_tag(mut self, tag: Digest) -> ChangeMap {
         self.expected_tag = Some(tag);
         self.at_leader()
     }
 
-    /// Lets the change follow all writes that the [leader](ChangeMap::at_leader) has, instead of
-    /// being merged with them or dropped as a late one.
+    /// For the Redis port of a cluster without `safety`: lets the change follow all writes that the
+    /// leader has, instead of being merged with them or dropped as a late one.
     ///
     /// It fails with [`FailureCode::Context`] if the life that was read has ended, or if an
-    /// incremented field has no quantity. It treats the unread elements of a replaced field as
-    /// [`rewrite`](ChangeMap::rewrite) does.
+    /// incremented field has no quantity.
+    #[doc(hidden)]
     pub fn in_order(mut self) -> ChangeMap {
         self.is_ordered = true;
         self.at_leader()
@@ -258,6 +270,7 @@ impl ChangeMap {
     /// Afterwards, the change fails with [`FailureCode::Context`] instead of replacing an unread
     /// element or a later lifetime. A repetition follows [`Unread::Keep`] in place of
     /// [`Unread::Replace`].
+    #[doc(hidden)]
     pub fn on_unread(mut self, unread: Unread, late_from: Instant) -> ChangeMap {
         self.unread = Some((unread, late_from));
         self
@@ -443,7 +456,7 @@ impl ChangeMap {
             && matches!(&sent, Err(Error::Unknown { .. }))
             && Instant::now() < deadline
         {
-            let repetition = ChangeMap { retry: true, ..self.clone() };
+            let repetition = ChangeMap { retry: true, turn: None, ..self.clone() };
             let repeated = Box::pin(repetition.send(id, Delivery::WithId, deadline));
             sent = repeated.await.map_err(Error::after_unknown);
         }
@@ -486,6 +499,7 @@ impl ChangeMap {
             deadline,
             repeat_after: late_from,
             trace: None,
+            turn: self.turn,
         };
         let mut message = EditMap::new(dynkv_proto::ChangeMap {
             bucket: self.bucket.clone(),
@@ -505,6 +519,7 @@ impl ChangeMap {
         message.is_ordered = self.is_ordered;
         message.is_rewrite = self.is_rewrite;
         message.has_life = self.has_life;
+        message.spares_unread = self.spares_unread;
         if let Some((replaced, values)) = &self.restored {
             message.change.covered = replaced.to_wire().into();
             body = Restore::body(id, &std::mem::take(&mut message.change.elements), values);

@@ -11,4 +11,5 @@ pub(crate) mod map;
 pub(crate) mod map_change;
 pub(crate) mod put;
 pub(crate) mod replace;
+pub(crate) mod turn;
 pub(crate) mod update;

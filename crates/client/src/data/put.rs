@@ -21,7 +21,7 @@ use crate::calls::request::{Answer, read_reply};
 use crate::calls::write::{Attempt, Route, Written};
 use crate::data::key::check_key;
 use crate::inner::{Inner, deadline};
-use crate::{Context, Error, Fetched, Trace};
+use crate::{Context, Error, Fetched, Trace, Turn};
 
 /// The common part of puts and deletes.
 #[derive(Clone)]
@@ -44,6 +44,7 @@ pub(crate) struct Write {
     may_drop_tag: bool,
     is_take: bool,
     has_life: bool,
+    turn: Option<Turn>,
     lifetime: Lifetime,
     pub(crate) if_tag: Option<Digest>,
     pub(crate) times: Option<AttemptTimes>,
@@ -71,6 +72,7 @@ impl Write {
             may_drop_tag: false,
             is_take: false,
             has_life: false,
+            turn: None,
             lifetime: Lifetime::OfBucket,
             if_tag: None,
             times: None,
@@ -117,6 +119,9 @@ impl Write {
             || view.buckets().has_lives(&bucket)
             || self.has_life
             || if_tag == Some(Digest::default());
+        // The write of a decided turn is never repeated.
+        let depends_on_arrival =
+            depends_on_arrival && self.turn.is_none_or(|it| it.ballot.is_none());
         if depends_on_arrival {
             inner.learn_time().await;
         }
@@ -137,6 +142,7 @@ impl Write {
             deadline,
             repeat_after: None,
             trace: self.trace.clone(),
+            turn: self.turn,
         };
         let mut message = dynkv_proto::Put {
             bucket,
@@ -273,6 +279,13 @@ macro_rules! write_settings {
             #[doc(hidden)]
             pub fn with_life(mut self, has_life: bool) -> $type {
                 self.0.has_life = has_life;
+                self
+            }
+
+            /// For the Redis port: ends this turn, and fails if it has passed.
+            #[doc(hidden)]
+            pub fn ending(mut self, turn: Option<Turn>) -> $type {
+                self.0.turn = turn;
                 self
             }
 

@@ -5,14 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{Failure, FailureCode, Frame, Message, Outcome};
-use tokio::{
-    sync::{OwnedMutexGuard, OwnedSemaphorePermit},
-    time::Instant,
-};
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use crate::{
     coordinator::trace::Trace,
     core::Core,
+    replica::promises::KeyLock,
     support::metrics::{Metrics, Operation, RequestOutcome, Usage},
 };
 
@@ -27,7 +25,7 @@ pub(crate) struct Answer {
     trace: Trace,
     usage: Option<Usage>,
     _in_flight: InFlight,
-    lock: Option<OwnedMutexGuard<Option<Instant>>>,
+    lock: Option<KeyLock>,
 }
 
 /// Counts a request as in progress until it is dropped.
@@ -61,8 +59,13 @@ impl Answer {
     }
 
     /// Keeps `lock` until the answer is sent, and notes in it when a quorum is missed.
-    pub(super) fn hold(&mut self, lock: OwnedMutexGuard<Option<Instant>>) {
+    pub(super) fn hold(&mut self, lock: KeyLock) {
         self.lock = Some(lock);
+    }
+
+    /// Takes the lock back, so that it outlasts the answer.
+    pub(super) fn take_lock(&mut self) -> Option<KeyLock> {
+        self.lock.take()
     }
 
     /// Notes the size of the state that the request has written.

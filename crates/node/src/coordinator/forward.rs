@@ -36,6 +36,7 @@ pub(super) async fn forward<R: Coordinated>(
     let envelope = request.envelope();
     let (conditional, is_write) = (envelope.conditional, envelope.is_write());
     let falls_back = envelope.key().is_some();
+    let is_turn = envelope.is_turn;
     let Some(partition) = context.partition else {
         let message = "there is no such partition: refresh the view of the cluster".to_owned();
         return answer.failed(&failure(&context.view, FailureCode::Invalid, message));
@@ -51,7 +52,7 @@ pub(super) async fn forward<R: Coordinated>(
         {
             return answer.failed(&refusal(&core, &context, &superseded.into()));
         }
-        match ask(&core, &context, home, frame, conditional.map(|(id, _)| id)).await {
+        match ask(&core, &context, home, frame, conditional.map(|(id, _)| id), is_turn).await {
             Ok(frame) => return answer.end(RequestOutcome::Forwarded, frame),
             Err(PeerError::Refused(refusal))
                 if refusal.code == FailureCode::NotHome && moves < MOVES_MAX =>
@@ -68,6 +69,11 @@ pub(super) async fn forward<R: Coordinated>(
                 if conditional.is_some()
                     && (!homes.is_empty() || context.members.homes.contains(&me))
                     && condition::passes_over(&refusal) => {}
+            Err(PeerError::Refused(refusal))
+                if is_turn
+                    && context.members.homes.contains(&me)
+                    && (condition::passes_over(&refusal)
+                        || refusal.code == FailureCode::NoAnswer) => {}
             Err(PeerError::Refused(refusal)) if refusal.code != FailureCode::NotServing => {
                 return answer.failed(&refusal);
             }
@@ -99,10 +105,14 @@ async fn ask(
     home: NodeId,
     mut frame: Frame,
     conditional: Option<PutId>,
+    is_turn: bool,
 ) -> Result<Frame, PeerError> {
     context.trace.add(core.cluster.me.id, || format!("forwards the request to {home}"));
     if let Some(scope) = &context.demand.scope {
         frame = scope.wrap(frame);
+    }
+    if is_turn || context.demand.turn().is_some() {
+        return condition::ask_while_heard(core, home, frame, context.time_left()).await;
     }
     let Some(put_id) = conditional else {
         let (left, patience) = (context.time_left(), Patience::WhileAlive);
@@ -121,6 +131,9 @@ async fn ask(
 /// If this node can coordinate the request itself, unreachable replicas are left out. Waiting for
 /// them could take all the time that the request has.
 fn in_order(core: &Core, context: &Context, envelope: &Envelope<'_>) -> VecDeque<NodeId> {
+    if let Some(leader) = condition::turn_leader(core, context, envelope) {
+        return [leader].into();
+    }
     // A home replica that has not enrolled cannot lead, and has to ask those behind it, too.
     let cannot_lead = context.members.homes.contains(&core.cluster.me.id) && !context.is_kept(core);
     if envelope.conditional.is_some() && !cannot_lead {
@@ -132,7 +145,7 @@ fn in_order(core: &Core, context: &Context, envelope: &Envelope<'_>) -> VecDeque
                 && (envelope.key().is_none() || core.peers.is_reachable(*home))
         })
         .collect();
-    if envelope.is_write() {
+    if envelope.serves_write() {
         homes.sort_by_key(|home| core.peers.is_failing(*home));
     } else {
         core.peers.sort_by_latency(&mut homes);

@@ -7,7 +7,8 @@ use std::sync::{
 
 use bytes::Bytes;
 use dynkv_proto::{
-    ChangeMap, EditMap, Failure, Get, List, ListAll, Put, PutWith, Request, Restore, Touch,
+    ChangeMap, EditMap, EndTurn, Failure, Get, List, ListAll, Put, PutWith, Request, Restore,
+    TakeTurn, Touch,
 };
 use tracing::{Span, debug_span};
 
@@ -17,7 +18,7 @@ use crate::{
         list,
         read::get,
         request::{Context, Coordinated, Envelope, Target},
-        write::{check::Write, coordinate, map, put, touch},
+        write::{check::Write, coordinate, map, put, touch, turn},
     },
     core::Core,
     support::metrics::Operation,
@@ -50,8 +51,8 @@ impl Writes for Put {
     fn envelope(&mut self) -> Envelope<'_> {
         let operation = if self.tombstone { Operation::Delete } else { Operation::Put };
         let Put { bucket, key, timeout_ms, hops, .. } = self;
-        let (target, trace) = (Target::Key(key), self.trace);
-        Envelope { operation, bucket, target, timeout_ms, hops, trace, conditional: None }
+        let plain = Envelope::new(operation, bucket, Target::Key(key), timeout_ms, hops);
+        Envelope { trace: self.trace, ..plain }
     }
     fn span(&self) -> Span {
         debug_span!("put", put_id = %self.put_id)
@@ -76,15 +77,7 @@ impl Writes for PutWith {
 
 fn envelope_of(change: &mut ChangeMap) -> Envelope<'_> {
     let ChangeMap { bucket, key, timeout_ms, hops, .. } = change;
-    Envelope {
-        operation: Operation::Put,
-        bucket,
-        target: Target::Key(key),
-        timeout_ms,
-        hops,
-        trace: false,
-        conditional: None,
-    }
+    Envelope::new(Operation::Put, bucket, Target::Key(key), timeout_ms, hops)
 }
 
 impl Writes for EditMap {
@@ -125,10 +118,9 @@ impl Writes for Touch {
 
 impl Coordinated for Get {
     fn envelope(&mut self) -> Envelope<'_> {
-        let operation = Operation::Get;
         let Get { bucket, key, timeout_ms, hops, .. } = self;
-        let (target, trace) = (Target::Key(key), self.trace);
-        Envelope { operation, bucket, target, timeout_ms, hops, trace, conditional: None }
+        let plain = Envelope::new(Operation::Get, bucket, Target::Key(key), timeout_ms, hops);
+        Envelope { trace: self.trace, ..plain }
     }
     fn span(&self) -> Span {
         debug_span!("get", request_id = new_request_id())
@@ -144,12 +136,34 @@ impl Coordinated for Get {
     }
 }
 
+impl Coordinated for TakeTurn {
+    fn envelope(&mut self) -> Envelope<'_> {
+        Envelope { is_turn: true, may_yield: self.is_first, ..self.get.envelope() }
+    }
+    fn span(&self) -> Span {
+        debug_span!("turn", request_id = new_request_id())
+    }
+    async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
+        turn::give(&core, context, self, answer).await;
+    }
+}
+
+impl Coordinated for EndTurn {
+    fn envelope(&mut self) -> Envelope<'_> {
+        Envelope { is_turn: true, ..self.get.envelope() }
+    }
+    fn span(&self) -> Span {
+        debug_span!("turn", request_id = new_request_id())
+    }
+    async fn run(self, core: Arc<Core>, context: Context, _: Bytes, answer: Answer) {
+        turn::end(&core, context, self, answer).await;
+    }
+}
+
 impl Coordinated for List {
     fn envelope(&mut self) -> Envelope<'_> {
-        let operation = Operation::List;
         let List { bucket, partition, timeout_ms, hops, .. } = self;
-        let (target, trace) = (Target::Partition(*partition), false);
-        Envelope { operation, bucket, target, timeout_ms, hops, trace, conditional: None }
+        Envelope::new(Operation::List, bucket, Target::Partition(*partition), timeout_ms, hops)
     }
     fn span(&self) -> Span {
         debug_span!("list", request_id = new_request_id())

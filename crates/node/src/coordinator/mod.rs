@@ -149,8 +149,12 @@ impl Coordinator {
         let is_home = matches!(envelope.target, Target::Bucket)
             || context.members.homes.contains(&core.cluster.me.id);
         let leads = |(_, attempt)| condition::leads(&core, &context, attempt);
-        let yields = !forwarded && !envelope.conditional.is_none_or(leads);
-        if is_home && !yields && context.is_kept(&core) {
+        let turn_leader = condition::turn_leader(&core, &context, &envelope);
+        let yields =
+            !forwarded && (turn_leader.is_some() || !envelope.conditional.is_none_or(leads));
+        // A turn stays with the node that has given it, even with a fallback.
+        let has_turn = turn_leader == Some(core.cluster.me.id);
+        if has_turn || is_home && !yields && context.is_kept(&core) {
             // Boxed, because the task has several kilobytes, and Tokio would copy it several times.
             tasks::spawn(Box::pin(request.run(core, context, body, answer)).instrument(span));
         } else if !forwarded {

@@ -20,7 +20,10 @@ use tokio::{
 };
 
 use crate::{
-    coordinator::request::{Context, failure},
+    coordinator::{
+        request::{Context, failure},
+        write::open_turns::OpenTurns,
+    },
     core::Core,
     replica::{Replica, record::Key},
     support::storage::Space,
@@ -52,6 +55,8 @@ pub(crate) struct Queues {
     pub(super) gets: Queue,
     /// Read repairs of large states. They wait for replicas that may hang, so they have their own.
     pub(super) repairs: Queue,
+    /// The turns that wait for their writes.
+    pub(super) turns: OpenTurns,
     /// The length of the latest record that was looked up or written.
     latest_bytes: AtomicUsize,
 }
@@ -62,6 +67,7 @@ impl Queues {
             writes: Queue::new(WRITE_BYTES_MAX),
             gets: Queue::new(request_bytes_max / GET_FRACTION),
             repairs: Queue::new(WRITE_BYTES_MAX),
+            turns: OpenTurns::default(),
             latest_bytes: AtomicUsize::new(0),
         }
     }

@@ -53,9 +53,40 @@ pub(crate) struct Envelope<'a> {
     pub(crate) trace: bool,
     /// The id and the attempt, if the request is a conditional write.
     pub(crate) conditional: Option<(PutId, Attempt)>,
+    /// Whether it begins or ends a turn, and changes nothing.
+    pub(crate) is_turn: bool,
+    /// Whether it asks for a turn, and this node is its client's first choice.
+    pub(crate) may_yield: bool,
 }
 
-impl Envelope<'_> {
+impl<'a> Envelope<'a> {
+    /// That of a request without a trace, a condition or a turn.
+    pub(super) fn new(
+        operation: Operation,
+        bucket: &'a str,
+        target: Target<'a>,
+        timeout_ms: &'a mut u32,
+        hops: &'a mut Hops,
+    ) -> Envelope<'a> {
+        let conditional = None;
+        Envelope {
+            operation,
+            bucket,
+            target,
+            timeout_ms,
+            hops,
+            trace: false,
+            conditional,
+            is_turn: false,
+            may_yield: false,
+        }
+    }
+
+    /// Whether it needs the right to write, and goes to the leader of its key.
+    pub(crate) fn serves_write(&self) -> bool {
+        self.is_write() || self.is_turn
+    }
+
     pub(crate) fn is_write(&self) -> bool {
         matches!(self.operation, Operation::Put | Operation::Delete)
     }

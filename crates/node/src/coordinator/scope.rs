@@ -5,7 +5,9 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use dynkv_proto::{Failure, FailureCode, Level, Quorum as Named, ReadPurpose, Scope, majority};
+use dynkv_proto::{
+    Failure, FailureCode, Level, Quorum as Named, ReadPurpose, Scope, TurnId, majority,
+};
 use dynkv_quorum::Groups;
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
@@ -31,6 +33,8 @@ pub(crate) struct Demand {
     pub(super) remote: bool,
     /// Whether a read must meet the `local` writes of every region.
     pub(super) everywhere: bool,
+    /// Whether only the home replicas of the client's region vote on its ballot.
+    decides_locally: bool,
     /// The bucket's quorum, if a read must see all its writes. That replaces the read's quorums.
     pub(super) all_writes: Option<Named>,
     /// The `w` of the bucket, with which a client of any region may have written.
@@ -85,6 +89,11 @@ impl Demand {
             "{problem}: choose one of {names}, as `region` in the cluster file or with --region"
         );
         Err(failure(view, code, message))
+    }
+
+    /// The turn that the request ends.
+    pub(super) fn turn(&self) -> Option<TurnId> {
+        self.scope.as_ref()?.turn
     }
 
     fn all_but(&self) -> Option<u8> {
@@ -179,6 +188,26 @@ impl Context {
         let homes = &*self.members.homes;
         let near: Vec<NodeId> = homes.iter().copied().filter(|it| !self.is_far(it)).collect();
         if near.is_empty() { homes.into() } else { near.into() }
+    }
+
+    /// Confines the ballot of the request to its client's region, if `bucket` has chosen that.
+    pub(super) fn choose_voters(&mut self, bucket: &str) -> Result<(), Failure> {
+        if !self.view.buckets.local_decisions(bucket) || self.demand.region().is_none() {
+            return Ok(());
+        }
+        self.view.check_regions_ready()?;
+        self.demand.decides_locally = true;
+        self.demand.local = true;
+        if self.lacks_regions() {
+            let message = "this node does not know the region of each replica yet: try again";
+            return Err(failure(&self.view, FailureCode::Stale, message.into()));
+        }
+        Ok(())
+    }
+
+    /// The home replicas of which a majority decides between ballots.
+    pub(super) fn voters(&self) -> Cow<'_, [NodeId]> {
+        if self.demand.decides_locally { self.near() } else { (*self.members.homes).into() }
     }
 
     /// Whether a `local` request cannot tell which home replicas are near. A configuration can

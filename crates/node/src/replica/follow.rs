@@ -1,6 +1,6 @@
 //! Answers the leader of a conditional write, from the record and the [promises](super::promises).
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use dynkv_proto::{Ballot, Digest, State};
 
@@ -38,6 +38,13 @@ impl Replica {
             self.promises.release(key.position, ballot);
         }
         Ok(promised)
+    }
+
+    /// Answers the leader of a turn. Other leaders wait for its write while the turn `lasts`.
+    pub(crate) async fn promise_turn(&self, key: &Key, ballot: Ballot, lasts: Duration) -> Ballot {
+        let promised = self.promises.promise_in_line(key.position, ballot).await;
+        self.promises.expect(key.position, ballot, lasts);
+        promised
     }
 
     /// Runs `merge`, which stores a conditional write and returns its standing. The write is

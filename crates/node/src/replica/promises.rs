@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_proto::{Actor, Ballot, Digest, Lives, PutId, State};
-use dynkv_ring::Position;
+use dynkv_ring::{NodeId, Position};
 use dynkv_vclock::CausalContext;
 use parking_lot::Mutex;
 use tokio::{
@@ -44,12 +44,19 @@ struct OfKey {
     expected_until: Option<Instant>,
     /// The digest of the state that the latest conditional write has left at its leader.
     written: Option<Digest>,
-    /// The conditional writes that this node leads wait here.
+    /// The conditional writes and the turns that this node leads wait here.
     queue: Arc<Queue>,
+    /// The ballots of turns wait here for the promise, so that a busy leader starves no other.
+    line: Arc<tokio::sync::Mutex<()>>,
+    /// A node that gives turns of the key and comes before this one, and until when that counts.
+    leader_ahead: Option<(NodeId, Instant)>,
 }
 
 /// A lock, and the time at which one of its holders last missed its quorum.
 pub(crate) type Queue = tokio::sync::Mutex<Option<Instant>>;
+
+/// The right to lead the next write of a key on this node.
+pub(crate) type KeyLock = tokio::sync::OwnedMutexGuard<Option<Instant>>;
 
 /// What a replica needs to decide whether it acknowledges a conditional write. The fields are those
 /// of [`PromisedPut`].
@@ -107,13 +114,30 @@ impl Promises {
         })
     }
 
+    /// Like [`promise`](Promises::promise), but in the order of arrival.
+    pub(crate) async fn promise_in_line(&self, position: Position, ballot: Ballot) -> Ballot {
+        let _first = self.with(position, |key| key.line.clone()).lock_owned().await;
+        self.promise(position, ballot).await
+    }
+
+    /// The node to which this one leaves the turns of a key at present.
+    pub(crate) fn leader_ahead(&self, position: Position) -> Option<NodeId> {
+        let (leader, until) = self.with(position, |key| key.leader_ahead)?;
+        (Instant::now() < until).then_some(leader)
+    }
+
+    /// Leaves the turns of a key to `leader` for some time.
+    pub(crate) fn yield_to(&self, position: Position, leader: NodeId, time: Duration) {
+        self.with(position, |key| key.leader_ahead = Some((leader, Instant::now() + time)));
+    }
+
     /// Gives `ballot` the promise at once, unless a higher one has it.
     pub(super) fn raise(&self, position: Position, ballot: Ballot) {
         self.with(position, |key| key.promised = key.promised.max(Some(ballot)));
     }
 
     /// Lets other leaders wait for the write of `ballot`. Returns whether it has the promise.
-    pub(super) fn expect(&self, position: Position, ballot: Ballot, within: Duration) -> bool {
+    pub(crate) fn expect(&self, position: Position, ballot: Ballot, within: Duration) -> bool {
         self.with(position, |key| {
             let is_kept = key.promised == Some(ballot);
             if is_kept {
@@ -166,10 +190,11 @@ impl Promises {
     }
 }
 
-/// The permission of one ballot to write. The leader and its transaction share it.
+/// The permission of one ballot or turn to write. The leader and its transaction share it.
 pub(crate) struct WritePermit {
     pub(super) position: Position,
-    pub(crate) ballot: Ballot,
+    /// `None` for a blind turn, which needs no promise.
+    pub(crate) ballot: Option<Ballot>,
     state: Mutex<PermitState>,
 }
 
@@ -187,7 +212,11 @@ pub(crate) enum PermitState {
 }
 
 impl WritePermit {
-    pub(crate) fn new(position: Position, ballot: Ballot, is_valid: bool) -> Arc<WritePermit> {
+    pub(crate) fn new(
+        position: Position,
+        ballot: Option<Ballot>,
+        is_valid: bool,
+    ) -> Arc<WritePermit> {
         let state = Mutex::new(if is_valid { PermitState::Valid } else { PermitState::Void });
         Arc::new(WritePermit { position, ballot, state })
     }
@@ -195,14 +224,20 @@ impl WritePermit {
     /// Called by the transaction before it writes over `before`. Returns whether it may.
     pub(super) fn take(&self, promises: &Promises, before: Option<Bytes>) -> bool {
         let mut state = self.state.lock();
-        if *state == PermitState::Valid
-            && promises.expect(self.position, self.ballot, COMMIT_COURTESY)
-        {
+        let is_promised = |ballot| promises.expect(self.position, ballot, COMMIT_COURTESY);
+        if *state == PermitState::Valid && self.ballot.is_none_or(is_promised) {
             *state = PermitState::Used(before);
             return true;
         }
         *state = PermitState::Missed;
         false
+    }
+
+    /// Lets other leaders go on, because the write will not come.
+    pub(crate) fn release(&self, promises: &Promises) {
+        if let Some(ballot) = self.ballot {
+            promises.release(self.position, ballot);
+        }
     }
 
     /// Keeps the transaction from writing, unless it has begun to. Returns the state before.

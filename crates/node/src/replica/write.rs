@@ -47,7 +47,7 @@ pub(crate) struct ToWrite {
     pub(crate) facts: Facts,
     /// If it is not the first attempt, the other replicas were asked about the put before.
     pub(crate) attempt: Attempt,
-    /// Allows a conditional write that needs promises.
+    /// Allows a write that is conditional, or ends a turn.
     pub(crate) permit: Option<Arc<WritePermit>>,
     /// The latest timestamp that the client has read.
     pub(crate) seen_time: HybridTime,
@@ -113,7 +113,8 @@ pub(crate) struct WrittenVersion {
 pub(crate) struct PendingWrite {
     pub(crate) version: oneshot::Receiver<Result<WrittenVersion, WriteError>>,
     pub(crate) written: oneshot::Receiver<Result<(), StorageError>>,
-    /// For a write that cannot be repeated. It is carried out only if the store sets this first.
+    /// For a write that cannot be repeated, and has no permit. It is carried out only if the store
+    /// sets this first.
     pub(crate) decided: Option<Arc<AtomicBool>>,
 }
 
@@ -134,7 +135,8 @@ impl Replica {
         let (version_sender, version) = oneshot::channel();
         let (written_sender, written) = oneshot::channel();
         let (replica, at, keys) = (self.clone(), key.at(), keys_of_copy(&key.record, &place));
-        let decided = request.operation.is_once().then(Arc::<AtomicBool>::default);
+        let has_permit = request.permit.is_some();
+        let decided = (request.operation.is_once() && !has_permit).then(Arc::<AtomicBool>::default);
         let decided_here = decided.clone();
         let apply: Apply = Box::new(move |tx| {
             let is_withdrawn = version_sender.is_closed()
@@ -321,7 +323,9 @@ impl Replica {
 
     /// Refuses a put that a later attempt or another leader has overtaken.
     fn begin_write(&self, request: &ToWrite, found: Option<&Bytes>) -> Result<(), WriteError> {
-        let Some(put_id) = request.operation.put_id() else { return Ok(()) };
+        let Some(put_id) = request.operation.put_id() else {
+            return self.take_permit(request, found);
+        };
         if was_applied(&request.facts) || request.operation.if_tag().is_some() {
             self.put_ids().write_again(put_id, request.attempt)?;
         }
@@ -394,9 +398,12 @@ impl Writer for LocalWriter<'_> {
         let LocalWriter { replica, request, .. } = self;
         // The new version must also be later than those that it replaces on other replicas.
         let latest = stored.max(request.seen_time);
-        match request.permit.as_ref().map(|permit| permit.ballot.0) {
+        // The write of a turn replaces only what its read has shown.
+        let replaced =
+            if request.operation.if_tag().is_some() { latest } else { request.seen_time };
+        match request.permit.as_ref().and_then(|permit| permit.ballot) {
             // With its ballot's time, a write that has lost its promises cannot beat the winner.
-            Some(time) if time > latest => time,
+            Some((time, _)) if time > replaced => time,
             _ => replica.time_after(latest, request.wall_ms),
         }
     }

@@ -132,6 +132,8 @@ impl Server {
             RESTORE, Administer => self.coordinate::<proto::Restore>(from, frame, responder),
             EDIT_MAP, Connect => self.coordinate::<EditMap>(from, frame, responder),
             TOUCH, Connect => self.coordinate::<proto::Touch>(from, frame, responder),
+            TAKE_TURN, Connect => self.coordinate::<proto::TakeTurn>(from, frame, responder),
+            END_TURN, Connect => self.coordinate::<proto::EndTurn>(from, frame, responder),
             CLOCK, Connect => inline(frame, responder, |Clock { partition }| {
                 Ok(bare(self.coordinator.clock(partition)))
             }),
@@ -503,7 +505,8 @@ impl Server {
         let is_forwarded = envelope.hops.0 > 0 && peer.node_id().is_some();
         let (bucket, key, is_write) = (envelope.bucket, envelope.key(), envelope.is_write());
         let usage = self.core.load.begin((bucket, key), &frame, is_write, is_forwarded);
-        match check_right(peer, if is_write { Right::Write(bucket) } else { Right::Read(bucket) }) {
+        let right = if envelope.serves_write() { Right::Write } else { Right::Read };
+        match check_right(peer, right(bucket)) {
             Ok(()) => self.coordinator.accept(request, scope, frame.body, responder, usage),
             Err(failure) => send::<Failure>(responder, Err(failure)),
         }

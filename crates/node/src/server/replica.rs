@@ -10,7 +10,7 @@ use dynkv_proto::{
     PromisedPut, PutLookup, PutLookupReply, ReplicaGet, ReplicaGetReply, ReplicaList,
     ReplicaListMany, ReplicaListManyReply, ReplicaListReply, ReplicaPut, ReplicaPutReply, Stamp,
 };
-use dynkv_ring::{PartitionId, Position};
+use dynkv_ring::{NodeId, PartitionId, Position};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -208,7 +208,7 @@ pub(super) fn replica_put(core: &Arc<Core>, frame: Frame, responder: Responder) 
 /// Answers the leader of a conditional write. The state is read after the promise.
 pub(super) async fn promise_and_read(
     core: Arc<Core>,
-    Promise { get, ballot, if_tag, tombstone, .. }: Promise,
+    Promise { get, ballot, if_tag, tombstone, turn_ms, .. }: Promise,
 ) -> Result<(PromiseReply, Bytes), Failure> {
     let (key, ..) = key(&core, get.bucket.clone(), get.key.0.clone())?;
     if get.promise {
@@ -217,13 +217,33 @@ pub(super) async fn promise_and_read(
     let failed = |error| storage_failure(&core, &error);
     let mut promised = None;
     if core.replica.check_writable(tombstone).is_ok() {
-        let promise = core.replica.promise(&key, ballot, (if_tag, core.passed_ms()));
-        promised = Some(promise.await.map_err(failed)?);
+        promised = Some(match turn_ms.map(|ms| Duration::from_millis(ms.into())) {
+            Some(lasts) => {
+                note_leader(&core, &key, ballot.1, lasts);
+                core.replica.promise_turn(&key, ballot, lasts).await
+            }
+            None => {
+                let promise = core.replica.promise(&key, ballot, (if_tag, core.passed_ms()));
+                promise.await.map_err(failed)?
+            }
+        });
     }
     let reader = core.clone();
     let read = core.replica.read_without_delay(move |_| Ok(read_replica(&reader, get, false)));
     let (reply, state) = read.await.map_err(failed)??;
     Ok((PromiseReply::new(reply, promised), state))
+}
+
+/// Two busy leaders of a key would spoil each other's turns. So this node yields to one that comes
+/// before it among the home replicas, until the next turn of that `leader` is overdue.
+fn note_leader(core: &Core, key: &Key, leader: NodeId, turn: Duration) {
+    let promises = &core.replica.promises;
+    let present = promises.leader_ahead(key.position).unwrap_or(core.cluster.me.id);
+    let members = core.partitions.members(key.partition);
+    if members.homes.iter().find(|home| [leader, present].contains(home)) == Some(&leader) {
+        let travel = core.peers.travel_time([leader].into_iter());
+        promises.yield_to(key.position, leader, turn + 2 * travel);
+    }
 }
 
 /// Merges the state of a conditional write.

@@ -235,7 +235,8 @@ pub(super) fn restore(
     merge_change(&mut state, Siblings::from_parts(seen.clone(), versions).into(), facts.conflict)?;
     if let Some(setting) = setting {
         state.note_attempt(id, count);
-        Wanted { setting, is_renewed: true }.write(&mut state, Some(id), &seen, writer)?;
+        let wanted = Wanted { setting, is_renewed: true, spares_unread: false };
+        wanted.write(&mut state, Some(id), &seen, writer)?;
     }
     let effect = if is_known { Effect::Repeated } else { Effect::Change };
     let applied =

@@ -42,6 +42,8 @@ pub(super) fn after_write(
         lives.floor = lives.floor.max(floor(known, facts));
     } else if lives.is_between() {
         lives.begun = lives.present().max(floor(known, facts));
+    } else if put.begins_life {
+        lives.begun = lives.next().max(floor(known, facts));
     }
     lives
 }

@@ -4,7 +4,7 @@
 //! Invariant: a change that has read an element of a life adds nothing once that life has ended or
 //! expired. A life that begins has a higher number than all known and all forgotten ones.
 
-use dynkv_vclock::{CausalContext, HybridTime};
+use dynkv_vclock::{CausalContext, Dot, HybridTime};
 
 use crate::{
     Actor, Change, ChangeId, FOREVER_MS, Facts, MapError, MapExpiry, MapLife, PutId, Refusal,
@@ -18,6 +18,8 @@ pub(super) struct Wanted {
     pub(super) setting: Setting,
     /// Whether it is written even if the map has it already, to compete with concurrent settings.
     pub(super) is_renewed: bool,
+    /// Whether it replaces only the settings that its writer has read.
+    pub(super) spares_unread: bool,
 }
 
 /// Whether a change follows these rules.
@@ -98,7 +100,8 @@ pub(super) fn enter(state: &mut State, change: &Change, facts: &Facts) -> Option
         Setting { is_own, ..Setting::covering(state.elements()) }
     };
     let wanted = after(present, change.expiry, facts.is_default);
-    Some(Wanted { is_renewed: wanted.is_renewed || change.is_rewrite, ..wanted })
+    let is_renewed = wanted.is_renewed || change.is_rewrite;
+    Some(Wanted { is_renewed, spares_unread: change.spares_unread, ..wanted })
 }
 
 /// Whether the lifetime of a map from before the property counts as a caller's own.
@@ -150,7 +153,7 @@ fn after(present: Setting, expiry: MapExpiry, is_default: bool) -> Wanted {
         MapExpiry::Window(_) => None,
     };
     let setting = until_ms.map_or(present, |until_ms| Setting { is_own: !is_default, until_ms });
-    Wanted { setting, is_renewed: until_ms.is_some() && !is_default }
+    Wanted { setting, is_renewed: until_ms.is_some() && !is_default, spares_unread: false }
 }
 
 /// Prolongs the present setting. It stays a default, or a caller's own.
@@ -174,7 +177,7 @@ impl Wanted {
         if state.elements().next().is_none() {
             return Ok(());
         }
-        let Wanted { setting, is_renewed } = self;
+        let Wanted { setting, is_renewed, spares_unread } = self;
         let is_kept = |it: Setting| it.is_own == setting.is_own && it.until_ms <= setting.until_ms;
         if !is_renewed && state.setting().is_some_and(is_kept) {
             state.prolong_setting(setting.until_ms);
@@ -184,7 +187,8 @@ impl Wanted {
             let time = writer.time_after(state.latest_time()).max(earliest_time(setting, state));
             let put_id = id.map_or(PutId(0), PutId::from);
             let version = Version { time, put_id, ..setting.to_version() };
-            state.siblings.retain(|_, version| !version.is_setting());
+            let is_spared = |dot: &Dot<Actor>| spares_unread && !seen.contains(dot);
+            state.siblings.retain(|dot, version| !version.is_setting() || is_spared(dot));
             let written = state.siblings.put(actor, &CausalContext::new(), version);
             written.map_err(|_| Refusal::Counter)?;
         }

@@ -67,6 +67,12 @@ pub struct Put {
     /// Whether a conditional delete of a map with [one life](crate::MapLife) only empties the map.
     /// Concurrent changes then stay, because the life goes on.
     pub is_take: bool,
+    /// Whether the writer knows that the key is absent. No delete of a former value then wins over
+    /// the put, however late it arrives.
+    pub begins_life: bool,
+    /// Whether a value that the writer has not read refuses the write. For a delete whose writer
+    /// uses what it has read, because the end of the life would drop that value unseen.
+    pub needs_all_read: bool,
     /// Set if another attempt may have stored a copy. The put then stores a
     /// [`PutMark`](crate::PutMark), which all replicas must understand.
     pub repetition: Option<Repetition>,
@@ -92,6 +98,8 @@ impl Put {
             is_blind: false,
             keeps_touches: false,
             is_take: false,
+            begins_life: false,
+            needs_all_read: false,
             repetition: None,
         }
     }
@@ -169,6 +177,9 @@ pub struct Change {
     /// The time before which the writer neither repeats this attempt nor gives it up. The attempt
     /// is refused if it would replace an element or a lifetime that may have been sent later.
     pub late_from_ms: Option<u64>,
+    /// Whether the change leaves all elements and lifetimes that its writer has not read. No other
+    /// write then refuses it, and it may arrive however late.
+    pub spares_unread: bool,
 }
 
 impl Change {
@@ -187,6 +198,7 @@ impl Change {
             is_rewrite: false,
             unread: None,
             late_from_ms: None,
+            spares_unread: false,
         }
     }
 

@@ -1,5 +1,5 @@
-//! Fits changes into the order in which their coordinator writes, or refuses them
-//! (`docs/internals/protocols/one-life.md`).
+//! Fits changes into the order in which their coordinator writes, or refuses them. Only the Redis
+//! port of a cluster without `safety` sends such changes (`crates/redis/src/before_safety`).
 //!
 //! Invariant: a change replaces a write that it has not read only if no reply depends on that
 //! write, and only before its writer can have repeated the change or given it up.
@@ -45,7 +45,11 @@ fn replaces_unread(state: &State, change: &Change, facts: &Facts) -> bool {
         Some(Unread::Refuse | Unread::Keep) => false,
         None => change.delivery == Delivery::Once,
     };
-    (change.is_ordered || change.is_rewrite) && replaces && may_replace()
+    has_order(change) && replaces && may_replace()
+}
+
+fn has_order(change: &Change) -> bool {
+    (change.is_ordered || change.is_rewrite) && !change.spares_unread
 }
 
 fn passed_ms(facts: &Facts) -> u64 {
@@ -65,7 +69,7 @@ pub(super) fn check_life(state: &State, change: &Change, now_ms: u64) -> Result<
 /// Refuses an ordered change or a rewrite if an element would survive in a field that it replaces,
 /// or if another writer has taken what it shows.
 pub(super) fn check_fields(state: &State, change: &Change, facts: &Facts) -> Result<(), MapError> {
-    if !change.is_ordered && !change.is_rewrite || change.unread == Some(Unread::Keep) {
+    if !has_order(change) || change.unread == Some(Unread::Keep) {
         return Ok(());
     }
     let is_replaced = |field: &String| match &change.replaced {

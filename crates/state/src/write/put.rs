@@ -37,6 +37,7 @@ pub(super) fn check(state: &State, put: &Put, facts: &Facts) -> Result<Option<Re
     if state.siblings().iter().any(|(dot, it)| !put.seen.contains(dot) && !it.is_intact()) {
         return Err(Refusal::Damaged);
     }
+    let is_unread_value = |(dot, it): (_, &Version)| !it.is_element() && !put.seen.contains(dot);
     if let Some(dot) = state.trace_of_put(new.put_id, facts.earlier_attempt) {
         let is_other = |it: &Version| it.hash != new.hash || it.tombstone != new.tombstone;
         if state.siblings().get(&dot).is_some_and(is_other) {
@@ -47,7 +48,9 @@ pub(super) fn check(state: &State, put: &Put, facts: &Facts) -> Result<Option<Re
         }
     } else if put_marks::has_read_itself(put) {
         return Err(Refusal::MissingAttempt);
-    } else if put.if_tag.is_some_and(|tag| tag != state.tag_at(now_ms)) {
+    } else if put.if_tag.is_some_and(|tag| tag != state.tag_at(now_ms))
+        || put.needs_all_read && state.visible_at(now_ms).any(is_unread_value)
+    {
         return Err(Refusal::Condition);
     }
     check_reset(state, &put.seen, None, facts)?;

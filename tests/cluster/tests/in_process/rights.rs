@@ -21,7 +21,7 @@ const RIGHTS: [(Right<'static>, &str); 6] = [
         Right::Read(BUCKET),
         "GET LIST LIST_ALL LIST_MANY INSPECT_KEY WATCH_START WATCH_POLL KEY_LOAD BUCKET_SIZES",
     ),
-    (Right::Write(BUCKET), "PUT PUT_WITH EDIT_MAP TOUCH"),
+    (Right::Write(BUCKET), "PUT PUT_WITH EDIT_MAP TOUCH TAKE_TURN END_TURN"),
     (
         Right::Inspect,
         "BUCKET_LOAD METRICS HEALTH HINTS TREES DIFF REPAIR_STATUS VERIFY_STATUS TRANSFERS PROGRESS \
@@ -114,6 +114,8 @@ fn request(kind: u16) -> Frame {
             w: None,
             deadline_ms: None,
         }),
+        kinds::TAKE_TURN => frame(dynkv_proto::TakeTurn::new(get(BUCKET, "turn"), true, 0, true)),
+        kinds::END_TURN => frame(dynkv_proto::EndTurn { get: get(BUCKET, "turn") }),
         _ => Frame { kind, header: Bytes::from_static(b"\xff"), body: Bytes::new() },
     }
 }

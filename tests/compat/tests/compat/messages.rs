@@ -436,7 +436,7 @@ fn messages_keep_their_numbers_and_bytes() {
     let source = &mut Source::default();
     let mut edit = EditMap::new(Sample::sample(source));
     (edit.lifetime, edit.is_window) = (Lifetime::ForMs(1), true);
-    let later = [FALSE, NULL, FALSE, FALSE, NULL, NULL, FALSE];
+    let later = [FALSE, NULL, FALSE, FALSE, NULL, NULL, FALSE, FALSE];
     without(&mut pins, "EditMap", &edit, &later);
     edit.is_default = true;
     without(&mut pins, "EditMap with a default lifetime", &edit, &later[1..]);
@@ -445,9 +445,11 @@ fn messages_keep_their_numbers_and_bytes() {
     edit.is_ordered = true;
     without(&mut pins, "EditMap in order", &edit, &later[4..]);
     (edit.unread, edit.late_from_ms) = (Some(Unread::Replace), Some(3));
-    without_flag(&mut pins, "EditMap with a moment", &edit);
+    without(&mut pins, "EditMap with a moment", &edit, &later[6..]);
     edit.has_life = true;
-    message(&mut pins, "EditMap with a life", edit);
+    without_flag(&mut pins, "EditMap with a life", &edit);
+    edit.spares_unread = true;
+    message(&mut pins, "EditMap that spares unread writes", edit);
     part(&mut pins, "unread", [Unread::Refuse, Unread::Replace, Unread::Keep]);
     part(&mut pins, "deliveries", [Delivery::WithId, Delivery::WithIdUnlessBusy, Delivery::Once]);
     let quantities = vec![("f".into(), Some(-1))];
@@ -460,7 +462,10 @@ fn messages_keep_their_numbers_and_bytes() {
     restore.is_default = true;
     message(&mut pins, "Restore with a default lifetime", restore);
     let (promised, ballot) = (&mut Source::default(), (HybridTime::from_u64(1), id("n1")));
-    message(&mut pins, "Promise", Promise::new(Sample::sample(promised), ballot, Digest(2), true));
+    let mut promise = Promise::new(Sample::sample(promised), ballot, Digest(2), true);
+    without(&mut pins, "Promise", &promise, &[NULL]);
+    promise.turn_ms = Some(3);
+    message(&mut pins, "Promise for a turn", promise);
     message(&mut pins, "PromiseReply", PromiseReply::new(Sample::sample(promised), Some(ballot)));
     let put = PromisedPut::new(replica_put(promised), ballot, Digest(2), Some(context()));
     let mut released = put.to_header();
@@ -550,7 +555,22 @@ fn messages_keep_their_numbers_and_bytes() {
     let mut scope = Scope::new(Some(Quorum::Local), Some("eu".into()));
     scope.all_but = Some(1);
     let scoped = scope.wrap(Frame::new(&Clock { partition: 1 }, Default::default()));
-    message(&mut pins, "Scoped", scoped.message::<Scoped>().unwrap());
+    // The last release has no turn at the end of the scope.
+    let mut released = scoped.header.to_vec();
+    released[1] -= 1;
+    let end = released.iter().position(|byte| *byte == NULL).unwrap();
+    released.remove(end);
+    assert_eq!(Scoped::from_header(&released), scoped.message());
+    pin_header::<Scoped>(&mut pins, "Scoped", &released);
+    let turn = TurnId { leader: id("n1"), number: 2 };
+    scope.turn = Some(turn);
+    part(&mut pins, "Scope with a turn", scope);
+    let source = &mut Source::default();
+    message(&mut pins, "TakeTurn", TakeTurn::new(Sample::sample(source), true, 3, false));
+    let reply = TurnReply::new(Sample::sample(source), turn, Some(ballot.0), true);
+    message(&mut pins, "TurnReply", reply);
+    message(&mut pins, "EndTurn", EndTurn { get: Sample::sample(source) });
+    message(&mut pins, "EndTurnReply", EndTurnReply { view: Digest(1) });
     message(&mut pins, "BucketLoad", BucketLoad::default());
     let (mut load, mut row) = (BucketLoadReply::default(), BucketRequests::default());
     (row.bucket, row.reads, row.writes) = ("b".into(), 2, 3);

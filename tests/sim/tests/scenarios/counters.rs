@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynkv_client::{ChangeMap, Client};
-use dynkv_proto::{FailureCode, Outcome, Unread};
+use dynkv_proto::{FailureCode, Level, Outcome, Unread};
 use dynkv_ring::Position;
 use dynkv_sim::{
     cart::Cart,
@@ -25,7 +25,12 @@ const KEY: &str = "alice";
 const WAIT_MAX: Duration = Duration::from_millis(300);
 
 async fn cluster(seed: u64) -> (World, Client) {
+    cluster_at(seed, Level::LATEST).await
+}
+
+async fn cluster_at(seed: u64, level: Level) -> (World, Client) {
     let mut world = World::new(seed, 3);
+    world.hosts.iter_mut().for_each(|host| host.level = level);
     world.create_cluster(8, 3, 0).await;
     let client = world.client(Duration::from_secs(5)).await;
     sleep(Duration::from_secs(10)).await;
@@ -125,9 +130,9 @@ fn count_outlasts_only_a_short_pause() {
 }
 
 #[test]
-fn jump_of_all_clocks_starves_no_reset() {
+fn jump_of_all_clocks_starves_no_reset_before_safety() {
     simulate(async {
-        let (world, client) = cluster(1).await;
+        let (world, client) = cluster_at(1, Level::FLOOR).await;
         let reset_beside_a_count = async || {
             let read = client.get(BUCKET, KEY).await.unwrap().map().unwrap();
             client.count(BUCKET, KEY, 1).await.unwrap();

@@ -17,14 +17,14 @@ use crate::first_seeds;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A cluster, and a client on each of its two sides: that of the even nodes, and that of the odd.
-struct Sides {
+pub(crate) struct Sides {
     world: World,
-    clients: Vec<Client>,
+    pub(crate) clients: Vec<Client>,
     addresses: [Vec<IpAddr>; 2],
 }
 
 /// With four or six replicas, the sides are regions.
-async fn start(seed: u64, nodes: u8, replicas: u8) -> Sides {
+pub(crate) async fn start(seed: u64, nodes: u8, replicas: u8) -> Sides {
     let mut world = World::new(seed, nodes);
     let has_regions = replicas.is_multiple_of(2);
     if has_regions {
@@ -85,6 +85,32 @@ fn cut_gives_no_name_to_two_clients() {
             join_all(keys(48).map(race)).await;
         });
     }
+}
+
+#[test]
+fn each_region_that_decides_alone_has_one_winner() {
+    simulate(async {
+        let sides = start(1, 6, 6).await;
+        let change = BucketLocalDecisions::new("names", true).to_change();
+        sides.clients[0].propose(change, Vec::new()).await.unwrap();
+        sleep(10 * SECOND).await;
+        let claim = |side: usize, key: &str| {
+            sides.clients[side].put("names", key.to_owned(), "v").if_absent().into_future()
+        };
+        for side in 0..2 {
+            for key in keys(16) {
+                let begun = Instant::now();
+                claim(side, &format!("{key} of {side}")).await.unwrap();
+                assert!(begun.elapsed() < ROUND_TRIP, "{key}: {:?}", begun.elapsed());
+            }
+        }
+        sides.cut().await;
+        for key in keys(16) {
+            let claims = join_all([0, 0, 1, 1].map(|side| claim(side, &key))).await;
+            let winners = claims.chunks(2).map(|it| it.iter().filter(|it| it.is_ok()).count());
+            assert_eq!(Vec::from_iter(winners), [1, 1], "{claims:?}");
+        }
+    });
 }
 
 #[test]

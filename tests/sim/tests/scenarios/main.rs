@@ -37,6 +37,7 @@ mod seeds;
 mod sick;
 mod sizes;
 mod slow;
+mod turns;
 mod upgrade;
 mod verdicts;
 mod watch;

@@ -82,6 +82,10 @@ impl Facts<NodeId> for Situation<'_> {
         self.state.visible_at(0).any(|(dot, version)| version.content(dot) != Content::Value)
     }
 
+    fn is_voter(&self, home: NodeId) -> bool {
+        self.round.is_some_and(|round| round.voters.contains(&home))
+    }
+
     fn has_promised(&self, home: NodeId) -> bool {
         self.round.is_some_and(|round| round.replies.lock().promised.contains(&home))
     }

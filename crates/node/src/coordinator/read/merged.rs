@@ -115,6 +115,12 @@ impl MergedRead {
         homes.map(|answer| (answer.contact.node, answer.digest))
     }
 
+    /// The home replicas that have the whole merged state. None if this node lacks a part.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = NodeId> {
+        let is_own = self.is_own();
+        self.held().filter(move |(_, held)| is_own && *held == self.own).map(|(home, _)| home)
+    }
+
     /// The nodes whose state differs from this node's.
     pub(super) fn different(&self) -> Vec<NodeId> {
         let different = self.answers.iter().filter(|answer| answer.state.is_some());

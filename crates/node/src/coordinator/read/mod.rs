@@ -265,7 +265,7 @@ impl<'a> Read<'a> {
             promise: self.context.overtaken_at.is_some(),
         };
         let (core, timeout) = (self.core, self.context.time_left());
-        let round = self.round.filter(|_| contact.node == contact.slot);
+        let round = self.round.filter(|round| round.voters.contains(&contact.node));
         let answer = async move {
             let answer: Result<(ReplicaGetReply, _), _> = match round {
                 // Boxed, so that the future of a plain get stays small.

@@ -1,4 +1,4 @@
-//! Collects the promises of the home replicas, during the read of a conditional write.
+//! Collects the promises of the home replicas, during the read of a conditional write or a turn.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -21,7 +21,11 @@ pub(crate) struct PromiseRound {
     pub(crate) ballot: Ballot,
     pub(crate) if_tag: Digest,
     pub(crate) tombstone: bool,
-    /// The number of home replicas whose promises the write needs.
+    /// How long the turn lasts, if the ballot is for one.
+    pub(crate) turn: Option<Duration>,
+    /// The home replicas that are asked for a promise.
+    pub(crate) voters: Vec<NodeId>,
+    /// The number of promises that the write needs.
     pub(crate) needed: u8,
     pub(crate) epoch: u64,
     pub(crate) replies: Mutex<Replies>,
@@ -57,7 +61,8 @@ impl PromiseRound {
         get: ReplicaGet,
         timeout: Duration,
     ) -> Result<(ReplicaGetReply, Bytes), PeerError> {
-        let request = Promise::new(get, self.ballot, self.if_tag, self.tombstone);
+        let mut request = Promise::new(get, self.ballot, self.if_tag, self.tombstone);
+        request.turn_ms = self.turn.map(|lasts| lasts.as_millis() as u32);
         let (frame, patience) = (Frame::new(&request, Bytes::new()), Patience::WhileHeard);
         let answer = core.peers.call_with(home, Class::Foreground, frame, timeout, patience).await;
         if let Err(PeerError::Refused(refusal)) = &answer

@@ -66,23 +66,7 @@ async fn catch_up(
     needs_majority: bool,
 ) -> Result<bool, Failure> {
     let (is_whole, widens) = loop {
-        let r_min = if needs_majority { majority(context) } else { 1 };
-        let need = read_quorum(&effective_properties(context, |it| it.r = it.r.max(r_min))?);
-        core.replica.records.cache.evict(&key.record);
-        let mut read = Read::new(core, context, key, need);
-        match read.until_met().await {
-            Ok(()) => {}
-            Err(Missed::Failed(failure)) => return Err(failure),
-            Err(Missed::Sealed(sealed)) => {
-                drop(read);
-                wait_for_next_members(core, context, key.partition, sealed).await;
-                continue;
-            }
-        }
-        let is_whole = context.witnesses().are_met(|it| read.is_witness(it));
-        let homes = read.homes_to_report();
-        let merged = read.into_merged();
-        context.homes_read = homes;
+        let (merged, is_whole) = read_copies(core, context, key, needs_majority).await?;
         let widens = !is_whole && should_read_everywhere(core, context, &merged.state);
         if store_read(core, context, key, merged).await? {
             break (is_whole, widens);
@@ -100,6 +84,35 @@ async fn catch_up(
     }
     context.bases = wide.bases;
     Ok(true)
+}
+
+/// The read of [`catch_up`], which stores nothing.
+pub(super) async fn read_copies(
+    core: &Core,
+    context: &mut Context,
+    key: &Key,
+    needs_majority: bool,
+) -> Result<(MergedRead, bool), Failure> {
+    loop {
+        let r_min = if needs_majority { majority(context) } else { 1 };
+        let need = read_quorum(&effective_properties(context, |it| it.r = it.r.max(r_min))?);
+        core.replica.records.cache.evict(&key.record);
+        let mut read = Read::new(core, context, key, need);
+        match read.until_met().await {
+            Ok(()) => {}
+            Err(Missed::Failed(failure)) => return Err(failure),
+            Err(Missed::Sealed(sealed)) => {
+                drop(read);
+                wait_for_next_members(core, context, key.partition, sealed).await;
+                continue;
+            }
+        }
+        let is_whole = context.witnesses().are_met(|it| read.is_witness(it));
+        let homes = read.homes_to_report();
+        let merged = read.into_merged();
+        context.homes_read = homes;
+        return Ok((merged, is_whole));
+    }
 }
 
 /// Expired versions pile up while garbage collection waits for a member.

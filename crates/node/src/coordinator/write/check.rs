@@ -37,6 +37,10 @@ pub(crate) struct Write {
     pub(super) times: Option<AttemptTimes>,
     /// The nodes that the client has tried before.
     pub(super) tried: Option<Vec<NodeId>>,
+    /// Whether it needs free space on the disks.
+    pub(super) adds_data: bool,
+    /// Whether the client has passed over another leader for its turn.
+    pub(super) is_second_choice: bool,
 }
 
 impl Write {
@@ -58,8 +62,17 @@ impl Write {
             facts.has_lives && !facts.delete_wins && view.features.level() >= Level::SAFETY;
         facts.one_life = view.buckets.one_life(&key.bucket);
         facts.joining = Some(Joining::default());
-        let new = ToWrite::new(operation, facts);
-        Write { key, quorum, new, bytes, reply: Reply::Put, times: None, tried: None }
+        Write {
+            key,
+            quorum,
+            adds_data: operation.adds_data(),
+            new: ToWrite::new(operation, facts),
+            bytes,
+            reply: Reply::Put,
+            times: None,
+            tried: None,
+            is_second_choice: false,
+        }
     }
 }
 

@@ -1,14 +1,16 @@
-//! Which node leads a conditional write (`docs/internals/protocols/conditions.md`).
+//! Which node leads a conditional write or a turn (`docs/internals/protocols/conditions.md`).
 //!
 //! The first home replica that is up leads. That is only a preference: any home replica may
 //! [lead](super::lead) under promises.
+
+use std::time::Duration;
 
 use dynkv_net::{Class, Liveness, probe};
 use dynkv_proto::{Failure, FailureCode, Frame};
 use dynkv_ring::NodeId;
 
 use crate::{
-    coordinator::request::Context,
+    coordinator::request::{Context, Envelope},
     core::Core,
     peers::{Patience, PeerError},
     replica::put_ids::Attempt,
@@ -33,6 +35,25 @@ pub(crate) fn leads(core: &Core, context: &Context, attempt: Attempt) -> bool {
     attempt.number > 0 || ahead_of_me(core, context).is_empty()
 }
 
+/// The node that has given the turn of a request, or to which this node leaves a new turn.
+pub(crate) fn turn_leader(
+    core: &Core,
+    context: &Context,
+    envelope: &Envelope<'_>,
+) -> Option<NodeId> {
+    if envelope.may_yield {
+        leader_ahead(core, context)
+    } else {
+        context.demand.turn().map(|turn| turn.leader)
+    }
+}
+
+/// The healthy node that gives the turns of the key at present, and comes before this one.
+pub(super) fn leader_ahead(core: &Core, context: &Context) -> Option<NodeId> {
+    let is_well = |node: &NodeId| core.peers.is_reachable(*node) && !core.peers.is_failing(*node);
+    core.replica.promises.leader_ahead(context.position).filter(is_well)
+}
+
 /// Whether the next home replica should lead after this refusal, which concerns only its sender.
 pub(crate) fn passes_over(refusal: &Failure) -> bool {
     use FailureCode::{Quorum, Stale, Storage, Timeout};
@@ -40,7 +61,7 @@ pub(crate) fn passes_over(refusal: &Failure) -> bool {
         && matches!(refusal.code, Quorum | Stale | Storage | Timeout)
 }
 
-/// Forwards a write to a leader. Waits for its answer only while the leader reacts.
+/// Forwards a conditional write to a leader that reacts.
 pub(crate) async fn ask_leader(
     core: &Core,
     context: &Context,
@@ -57,6 +78,16 @@ pub(crate) async fn ask_leader(
     if !core.peers.settles(leader).await {
         return Err(PeerError::Unreachable("it hardly reacts".into()));
     }
+    ask_while_heard(core, leader, frame, timeout).await
+}
+
+/// Forwards a request, and waits for its answer only while the leader reacts.
+pub(crate) async fn ask_while_heard(
+    core: &Core,
+    leader: NodeId,
+    frame: Frame,
+    timeout: Duration,
+) -> Result<Frame, PeerError> {
     let call =
         core.peers.call_with(leader, Class::Foreground, frame, timeout, Patience::WhileHeard);
     tokio::select! {

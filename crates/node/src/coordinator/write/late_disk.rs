@@ -1,4 +1,4 @@
-//! Keeps a leader whose disk is late from holding up the conditional writes of its keys.
+//! Keeps a leader whose disk is late from holding up its conditional writes and turns.
 
 use std::time::Duration;
 
@@ -24,14 +24,15 @@ const DISK_LATE_FOR: Duration = Duration::from_secs(1);
 /// attempts wait until their deadline, because all disks may be slow.
 pub(super) fn patience(core: &Core, context: &Context, write: &Write) -> Option<Duration> {
     let is_other = |home: &NodeId| *home != core.cluster.me.id && core.peers.is_reachable(*home);
-    (write.new.attempt.number == 0 && context.members.homes.iter().any(is_other))
+    let is_first = write.new.attempt.number == 0 && !write.is_second_choice;
+    (is_first && context.members.homes.iter().any(is_other))
         .then(|| late_after(core, context, write.bytes) + slack())
 }
 
 /// Refuses the write if the disk is full or has failed, or if it has just been late.
 pub(super) fn check_disk(core: &Core, context: &Context, write: &Write) -> Result<(), Failure> {
     let refused = |problem| WriteError::Storage(StorageError::Refused(problem));
-    (core.replica.check_writable(!write.new.operation.adds_data()))
+    (core.replica.check_writable(!write.adds_data))
         .map_err(|problem| refusal(core, context, &refused(problem)))?;
     let late_at = *core.replica.promises.disk_late_at.lock();
     let was_late = late_at.is_some_and(|at| at.elapsed() < DISK_LATE_FOR);

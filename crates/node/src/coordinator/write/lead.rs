@@ -1,4 +1,4 @@
-//! The ballots of a conditional write (`docs/internals/protocols/conditions.md`).
+//! The ballots of a conditional write or a turn (`docs/internals/protocols/conditions.md`).
 //!
 //! Any home replica that can write may lead, so no node has to decide whether another has failed.
 //! The leader collects promises and states, checks the condition in the transaction that writes,
@@ -7,7 +7,9 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dynkv_proto::{Ballot, Conflict, Digest, Failure, FailureCode, State, majority};
+use dynkv_proto::{
+    Ballot, BucketProperties, Conflict, Digest, Failure, FailureCode, State, majority,
+};
 use dynkv_ring::NodeId;
 use dynkv_state::Effect;
 use dynkv_vclock::HybridTime;
@@ -41,6 +43,8 @@ pub(super) struct Leader {
     has_tried: bool,
     /// The next ballot must be later.
     floor: HybridTime,
+    /// How long the turn lasts, if the ballots are for one.
+    turn: Option<Duration>,
     /// Why the latest ballot got too few promises, unless a rival has outbid it.
     shortfall: Option<Failure>,
 }
@@ -58,13 +62,13 @@ pub(super) struct Promised {
 
 /// The home replicas that have promised a ballot.
 pub(super) struct Promisers {
-    ballot: Ballot,
-    homes: BTreeSet<NodeId>,
-    needed: u8,
+    pub(super) ballot: Ballot,
+    pub(super) homes: BTreeSet<NodeId>,
+    pub(super) needed: u8,
 }
 
-/// Waits until this node leads no other write of the key. The turn ends with the `answer`.
-pub(super) async fn take_turn(
+/// Waits until this node leads no other write of the key. The `answer` then holds its lock.
+pub(super) async fn lock_key(
     core: &Core,
     context: &mut Context,
     key: &Key,
@@ -82,6 +86,7 @@ pub(super) async fn take_turn(
         return Err(failure(&context.view, FailureCode::Quorum, message));
     }
     answer.hold(lock);
+    context.queues.turns.pass(key.position);
     // The write before it may have waited for a move. A ballot for the former replicas is vain.
     follow_members(core, context, key.partition);
     Ok(())
@@ -90,7 +95,12 @@ pub(super) async fn take_turn(
 impl Leader {
     /// A leader whose ballots are later than `floor`.
     pub(super) fn new(floor: HybridTime) -> Leader {
-        Leader { began_at: Instant::now(), has_tried: false, floor, shortfall: None }
+        Leader { began_at: Instant::now(), has_tried: false, floor, turn: None, shortfall: None }
+    }
+
+    /// The leader of a turn that `lasts` so long.
+    pub(super) fn of_turn(lasts: Duration) -> Leader {
+        Leader { turn: Some(lasts), ..Leader::new(HybridTime::MIN) }
     }
 
     /// Tries ballots until the replicas have answered one with their states.
@@ -111,6 +121,7 @@ impl Leader {
                 return Err(self.shortfall.take().unwrap_or_else(outbid));
             }
             check_disk(core, context, write)?;
+            context.choose_voters(&write.key.bucket)?;
             if let Some(ballot) = self.promise_here(core, context, write).await?
                 && let Some(promised) = self.ask_replicas(core, context, write, ballot).await?
             {
@@ -121,7 +132,7 @@ impl Leader {
 
     /// Two near leaders would outbid each other for ever, before any far promise arrives.
     async fn pause(&self, core: &Core, context: &Context) {
-        let travel = core.peers.travel_time(context.members.homes.iter().copied());
+        let travel = core.peers.travel_time(context.voters().iter().copied());
         if !travel.is_zero() && self.began_at.elapsed() > travel / 2 {
             let pause = travel * core.env.random_below(300) as u32 / 100;
             tokio::time::sleep(pause.min(context.time_left() / 2)).await;
@@ -142,9 +153,15 @@ impl Leader {
         }
         write.new.wall_ms = core.dating_ms(core.now());
         let ballot = (core.replica.time_after(self.floor, write.new.wall_ms), core.cluster.me.id);
-        let promise = core.replica.promises.promise(write.key.position, ballot);
+        let promise = async {
+            match self.turn {
+                Some(_) => core.replica.promises.promise_in_line(write.key.position, ballot).await,
+                None => core.replica.promises.promise(write.key.position, ballot).await,
+            }
+        };
         // The write of another leader may be waiting for this node's disk.
-        let limit = patience(core, context, write).map_or(context.time_left(), |it| 2 * it);
+        let longest = |patience| self.turn.unwrap_or_default().max(patience) + patience;
+        let limit = patience(core, context, write).map_or(context.time_left(), longest);
         let promised = timeout(limit, promise).await;
         let promised = promised.map_err(|_| disk_is_late(core, context, false))?;
         self.floor = promised.0;
@@ -156,23 +173,25 @@ impl Leader {
         &mut self,
         core: &Core,
         context: &mut Context,
-        Write { key, new, .. }: &mut Write,
+        Write { key, new, adds_data, .. }: &mut Write,
         ballot: Ballot,
     ) -> Result<Option<Promised>, Failure> {
         let me = core.cluster.me.id;
         // Taken before the read: a value that expires meanwhile may be prolonged meanwhile.
         let now = core.now();
-        let homes = context.members.homes.clone();
-        let properties = effective_properties(context, |_| {})?.capped(homes.len() as u8);
+        let voters = context.voters().into_owned();
+        let properties = effective_properties(context, |_| {})?.capped(context.quorum_max());
         let round = PromiseRound {
             ballot,
             if_tag: new.operation.if_tag().unwrap_or_default(),
-            tombstone: !new.operation.adds_data(),
-            needed: majority(homes.len()) as u8,
+            tombstone: !*adds_data,
+            turn: self.turn,
+            needed: majority(voters.len()) as u8,
+            voters,
             epoch: context.members.epoch,
             replies: Default::default(),
         };
-        if homes.contains(&me) {
+        if round.voters.contains(&me) {
             round.note(me, Some(ballot), Standing::of(core.replica.stamp(key)));
         }
         core.replica.records.cache.evict(&key.record);
@@ -203,7 +222,7 @@ impl Leader {
         new.note_read(context.witnesses().are_met(|it| promisers.homes.contains(it)));
         // In an lww bucket, the ballot must be able to serve as the timestamp.
         let is_latest = new.facts.conflict != Conflict::Lww || latest < ballot.0;
-        let permit = WritePermit::new(key.position, ballot, is_promised && is_latest);
+        let permit = WritePermit::new(key.position, Some(ballot), is_promised && is_latest);
         let is_absent = round.if_tag == Digest::default()
             && merged.state.visible_at(new.facts.now_ms()).next().is_none();
         Ok(Some(Promised { merged, promisers, permit, absent_at: is_absent.then_some(latest) }))
@@ -222,7 +241,7 @@ impl Promisers {
         before: Option<Bytes>,
         earlier: Earlier,
     ) -> Result<Written, Failure> {
-        let Promisers { ballot, homes: promisers, needed } = self;
+        let ballot = self.ballot;
         let put_id = new.operation.put_id().unwrap_or_default();
         let is_lww = new.facts.conflict == Conflict::Lww;
         // Garbage collection, too, can remove a rival while the write may still be retried.
@@ -248,21 +267,32 @@ impl Promisers {
             return Err(unknown(&context.view, FailureCode::Condition, message.into()));
         }
         if !(is_repeated && has_won) {
-            let (Ok(decoded), Ok(digest)) = (State::decode(state.clone()), State::digest(state))
-            else {
-                let message = "this node cannot read the state that it has written".into();
-                return Err(unknown(&context.view, FailureCode::Storage, message));
-            };
-            let seen = decoded.context().clone();
-            written.claims = Some(Box::new(Claims { ballot, written: digest, seen, promisers }));
-            quorum.w = quorum.w.max(needed);
-            quorum.pw = quorum.pw.max(needed);
-            // A power loss must not take an acknowledgement back.
-            quorum.dw = if quorum.dw > 0 { quorum.dw.max(needed) } else { 0 };
+            written.claims = Some(self.into_claims(context, quorum, state)?);
             // The majority that acknowledges the write also confirms the version that it replaces.
             written.winners.extend(predecessor);
         }
         written.winners.push(put_id);
         Ok(written)
+    }
+
+    /// The claims of a leader that has read all of the `state` which it has written. Also raises
+    /// the `quorum` to a majority.
+    pub(super) fn into_claims(
+        self,
+        context: &Context,
+        quorum: &mut BucketProperties,
+        state: &Bytes,
+    ) -> Result<Box<Claims>, Failure> {
+        let Promisers { ballot, homes: promisers, needed } = self;
+        let (Ok(decoded), Ok(digest)) = (State::decode(state.clone()), State::digest(state)) else {
+            let message = "this node cannot read the state that it has written".into();
+            return Err(unknown(&context.view, FailureCode::Storage, message));
+        };
+        quorum.w = quorum.w.max(needed);
+        quorum.pw = quorum.pw.max(needed);
+        // A power loss must not take an acknowledgement back.
+        quorum.dw = if quorum.dw > 0 { quorum.dw.max(needed) } else { 0 };
+        let seen = decoded.context().clone();
+        Ok(Box::new(Claims { ballot, written: digest, seen, promisers }))
     }
 }

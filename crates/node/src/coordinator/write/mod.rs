@@ -2,7 +2,7 @@
 //!
 //! 1. *Admit* it, when this node has the time and the memory.
 //! 2. *Read* the other replicas, if it depends on their copies. A conditional write also collects
-//!    their [promises](lead).
+//!    their [promises](lead). The write of a [turn] has had this step already.
 //! 3. *Check the attempt*: whether it is [late], and whether an [earlier one](retry) was applied.
 //! 4. *Write* this node's copy, in one [transaction].
 //! 5. [*Replicate*](mod@replicate) the result, and answer when enough replicas have it.
@@ -19,6 +19,7 @@ mod late_disk;
 mod lead;
 pub(super) mod map;
 mod once;
+pub(super) mod open_turns;
 pub(super) mod own_copy;
 pub(super) mod put;
 mod replicate;
@@ -28,6 +29,7 @@ mod send;
 mod sums;
 pub(super) mod touch;
 mod transaction;
+pub(super) mod turn;
 
 use dynkv_proto::{AttemptTimes, Failure};
 use dynkv_state::{Conflict, ReadFirst};
@@ -49,6 +51,7 @@ use crate::{
             reply::PendingReply,
             retry::{Earlier, find_earlier_attempts},
             transaction::{Lack, Transacted, Written, write_here, write_promised},
+            turn::Turn,
         },
     },
     core::Core,
@@ -96,6 +99,8 @@ struct Steps<'a> {
     write: &'a mut Write,
     /// The ballots of a conditional write.
     leader: Option<Box<Leader>>,
+    /// The turn that the write ends.
+    turn: Option<Box<Turn>>,
     /// The read that step 2 has yet to do.
     to_read: Option<ReadFirst>,
     /// What step 3 has yet to check: the moments of the attempt, and the latest timestamp that the
@@ -111,7 +116,7 @@ impl<'a> Steps<'a> {
         context.has_one_life = write.new.changes_one_life();
         let to_check = write.times.map(|times| (times, write.new.seen_time));
         let earlier = write.new.attempt.is_first.then(Earlier::default);
-        Steps { core, context, write, leader: None, to_read: None, to_check, earlier }
+        Steps { core, context, write, leader: None, turn: None, to_read: None, to_check, earlier }
     }
 
     /// Step 1. Returns the write's share of this node's memory.
@@ -123,9 +128,12 @@ impl<'a> Steps<'a> {
         let core = self.core;
         let is_conditional = self.write.new.operation.if_tag().is_some();
         if is_conditional {
+            self.context.choose_voters(&self.write.key.bucket)?;
             // This may wait for a silent node, and must not hold up the other writes of the key.
             self.check_attempt(None).await?;
-            Box::pin(lead::take_turn(core, self.context, &self.write.key, answer)).await?;
+            Box::pin(lead::lock_key(core, self.context, &self.write.key, answer)).await?;
+        } else if self.context.demand.turn().is_some() {
+            return Box::pin(self.admit_in_turn(queues, answer)).await;
         }
         let Write { key, quorum, new, bytes, .. } = &mut *self.write;
         let mut bytes = *bytes;
@@ -149,6 +157,19 @@ impl<'a> Steps<'a> {
                 new.first_read().or_else(|| sums::read_first(core, self.context, key, new));
         }
         Ok(permit)
+    }
+
+    /// Step 1 for the write of a turn.
+    async fn admit_in_turn<'q>(
+        &mut self,
+        queues: &'q Queues,
+        answer: &mut Answer,
+    ) -> Result<SemaphorePermit<'q>, Failure> {
+        let Steps { core, context, write, .. } = self;
+        let turn = self.turn.insert(Turn::resume(core, context, write, answer)?);
+        let bytes = write.bytes.max(turn.state_bytes);
+        let permit = queues.writes.enter(bytes, context.deadline).await;
+        permit.ok_or_else(|| overloaded(core, context, "puts"))
     }
 
     /// Step 1 again, for a stored state of so many `bytes`.
@@ -192,14 +213,16 @@ impl<'a> Steps<'a> {
 
     /// Step 3.
     async fn check_attempt(&mut self, promised: Option<&Promised>) -> Result<(), Failure> {
-        let Steps { core, context, write: Write { key, new, tried, .. }, .. } = self;
+        let Steps { core, context, write: Write { key, new, tried, .. }, turn, .. } = self;
         if let Some((times, met)) = self.to_check.take() {
             let checked = Box::pin(check_not_late(core, context, new, times, met)).await;
             if let (Err(_), Some(promised)) = (&checked, promised) {
-                core.replica.promises.release(key.position, promised.permit.ballot);
+                promised.permit.release(&core.replica.promises);
             }
             // The transaction of a conditional write meets nothing that its read has not shown.
-            new.early_for = (checked? && new.operation.if_tag().is_none()).then_some(times);
+            // That of a turn replaces nothing else.
+            let may_meet_more = new.operation.if_tag().is_none() && turn.is_none();
+            new.early_for = (checked? && may_meet_more).then_some(times);
         }
         if self.earlier.is_none() {
             let found = find_earlier_attempts(core, context, key, new, tried.as_deref());
@@ -215,6 +238,9 @@ impl<'a> Steps<'a> {
         // A node that has just started may have learned the time only during the other steps.
         write.new.facts.now = write.new.facts.now.or_else(|| core.now());
         context.trace.add(core.cluster.me.id, || "hands the new version to its disk".into());
+        if let Some(turn) = self.turn.take() {
+            return Box::pin(turn.write(core, context, write)).await.map(Ok);
+        }
         match promised {
             Some(promised) => {
                 Box::pin(write_promised(core, context, write, promised, earlier)).await

@@ -83,14 +83,25 @@ fn cut_off(core: &Core, context: &Context, partners: &[NodeId]) -> Failure {
 /// Returns a refusal if this node is cut off while the write waits for other nodes.
 pub(super) async fn until_cut_off(core: &Core, context: &Context, key: &Key) -> Failure {
     let soonest = Instant::now() + PARTNERS_WAIT;
+    let refusal = until_partners_are(core, context, key, Liveness::Gone).await;
+    sleep_until(soonest).await;
+    refusal
+}
+
+/// Returns a refusal when all nodes that could help have this `liveness`, or a worse one.
+pub(super) async fn until_partners_are(
+    core: &Core,
+    context: &Context,
+    key: &Key,
+    liveness: Liveness,
+) -> Failure {
     // Most writes end before they would need the list of fallbacks.
     sleep(HEARD_WITHIN / 2).await;
     let partners = partners(core, context, key);
     if partners.is_empty() {
         return std::future::pending().await;
     }
-    join_all(partners.iter().map(|it| core.peers.until(*it, Liveness::Gone))).await;
-    sleep_until(soonest).await;
+    join_all(partners.iter().map(|it| core.peers.until(*it, liveness))).await;
     cut_off(core, context, &partners)
 }
 

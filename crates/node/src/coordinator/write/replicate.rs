@@ -64,8 +64,9 @@ pub(super) struct LocalVersion {
 /// What the leader of a conditional write has read and written.
 pub(super) struct Claims {
     pub(super) ballot: Ballot,
-    /// The digest and the context of the written state.
+    /// The digest of the written state.
     pub(super) written: Digest,
+    /// What the writer has read and written. Any other write may be that of a rival.
     pub(super) seen: CausalContext<Actor>,
     /// The home replicas that have promised at this epoch, and whose states were merged.
     pub(super) promisers: BTreeSet<NodeId>,
@@ -156,11 +157,10 @@ pub(super) async fn replicate(
         let sealed = quorum.uncounted().collect();
         // A new epoch needs the whole quorum: earlier acknowledgements do not count.
         local = replication.restart();
-        let was_majority = usize::from(need.homes) >= majority(context.members.homes.len());
         wait_for_next_members(core, &mut context, key.partition, sealed).await;
         // A conditional write needs a majority again, and there may be more replicas now.
-        if was_majority && local.claims.is_some() {
-            need.homes = need.homes.max(majority(context.members.homes.len()) as u8);
+        if local.claims.is_some() {
+            need.homes = need.homes.max(majority(context.voters().len()) as u8);
             need.replicas = need.replicas.max(need.homes);
             need.durable = if need.durable > 0 { need.durable.max(need.homes) } else { 0 };
         }
@@ -271,7 +271,8 @@ impl<'a> Replication<'a> {
     }
 
     fn claim(&self, home: NodeId) -> Option<Box<Claim>> {
-        self.claims.as_ref().map(|claims| claims.of(home))
+        let claims = self.claims.as_ref().filter(|_| self.context.voters().contains(&home));
+        claims.map(|claims| claims.of(home))
     }
 
     /// Waits for the write of this node's copy.

@@ -1,7 +1,7 @@
 //! The reply to a write.
 
 use bytes::Bytes;
-use dynkv_proto::{ContextToken, Digest, EditMapReply, Frame, PutReply, State};
+use dynkv_proto::{ContextToken, Digest, EditMapReply, EndTurnReply, Frame, PutReply, State};
 use dynkv_ring::{NodeId, Position};
 
 use crate::{
@@ -18,6 +18,8 @@ pub(crate) enum Reply {
     Quantities,
     /// The values of the key, as from a get.
     Values,
+    /// The end of its turn.
+    TurnEnded,
 }
 
 /// All parts of a reply except the number of acknowledgements.
@@ -62,6 +64,7 @@ impl PendingReply {
                 reply.expires_ms = receipt.expires_ms;
                 Frame::new(&reply, Bytes::new())
             }
+            Reply::TurnEnded => Frame::new(&EndTurnReply { view }, Bytes::new()),
             Reply::Values => {
                 let state = State::decode(state).expect("this node has just encoded it");
                 let now_ms = if state.has_expiry() { self.now_ms } else { 0 };

@@ -1,5 +1,8 @@
 //! Hands a write to this node's disk, and waits for the new version.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use dynkv_proto::{AttemptTimes, BucketProperties, Failure, FailureCode, PutId};
 use dynkv_state::{ReadFirst, Refusal};
 use dynkv_vclock::HybridTime;
@@ -10,6 +13,7 @@ use tokio::{
 
 use crate::{
     coordinator::{
+        read::merged::MergedRead,
         request::{Context, unknown},
         write::{
             catch_up::store_read,
@@ -22,7 +26,11 @@ use crate::{
         },
     },
     core::Core,
-    replica::{ToWrite, WriteError, WrittenVersion, promises::PermitState, record::Place},
+    replica::{
+        ToWrite, WriteError, WrittenVersion,
+        promises::{PermitState, WritePermit},
+        record::Place,
+    },
     support::storage::{Durability, StorageError},
 };
 
@@ -109,23 +117,41 @@ pub(super) async fn write_promised(
     earlier: Earlier,
 ) -> Transacted {
     let Promised { merged, permit, promisers, .. } = *promised;
+    match write_permitted(core, context, write, permit, Some(merged), earlier).await? {
+        Some((written, before)) => {
+            promisers.claim(core, context, write, written, before, earlier).await.map(Ok)
+        }
+        None => Ok(Err(Lack::Promises)),
+    }
+}
+
+/// Stores the states that were `read`, and writes if the permit allows it and the disk is in time.
+/// Also returns the state that the transaction has found. `None`: nothing was written.
+pub(super) async fn write_permitted(
+    core: &Core,
+    context: &mut Context,
+    write: &mut Write,
+    permit: Arc<WritePermit>,
+    read: Option<MergedRead>,
+    earlier: Earlier,
+) -> Result<Option<(Written, Option<Bytes>)>, Failure> {
     write.new.permit = Some(permit.clone());
     let begun = Instant::now();
     let patience = late_disk::patience(core, context, write);
     let until = patience.map_or(context.deadline, |patience| begun + patience);
     let transacted = async {
-        if !store_read(core, context, &write.key, merged).await? {
+        if let Some(merged) = read
+            && !store_read(core, context, &write.key, merged).await?
+        {
             return Ok(Err(Lack::Promises));
         }
         write_here(core, context, write, earlier).await
     };
     match (timeout_at(until, transacted).await, permit.revoke()) {
-        (Ok(Ok(Ok(written))), PermitState::Used(before)) => {
-            promisers.claim(core, context, write, written, before, earlier).await.map(Ok)
-        }
-        (Ok(Ok(Err(_))), _) | (Ok(_), PermitState::Missed) => Ok(Err(Lack::Promises)),
+        (Ok(Ok(Ok(written))), PermitState::Used(before)) => Ok(Some((written, before))),
+        (Ok(Ok(Err(_))), _) | (Ok(_), PermitState::Missed) => Ok(None),
         (Ok(Err(failure)), _) => {
-            core.replica.promises.release(write.key.position, permit.ballot);
+            permit.release(&core.replica.promises);
             Err(failure)
         }
         (_, state) => {

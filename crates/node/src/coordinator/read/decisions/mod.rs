@@ -133,6 +133,8 @@ pub(super) trait Facts<Id> {
     fn has_unexpired_value(&self) -> bool;
     /// Whether the answers have a field of a map or a counter.
     fn has_map(&self) -> bool;
+    /// Whether `home` is asked for a promise.
+    fn is_voter(&self, home: Id) -> bool;
     /// Whether `home` has promised the ballot of the conditional write.
     fn has_promised(&self, home: Id) -> bool;
     /// Whether a home replica has promised another ballot.
@@ -307,10 +309,11 @@ impl<'a, Id: Copy + Ord> Decisions<'a, Id> {
 /// Which nodes a read asks, and when.
 impl<Id: Copy + Ord> Decisions<'_, Id> {
     /// The next of the nodes that a read asks at once: as many as the quorum needs, and for
-    /// promises all home replicas that are reachable.
+    /// promises all voters that are reachable.
     pub(super) fn next_at_start(&mut self, facts: &impl Facts<Id>) -> Option<Contact<Id>> {
         if self.goal.promises.is_some()
-            && let Some(home) = self.ask_home(|home| facts.is_reachable(home))
+            && let Some(home) =
+                self.ask_home(|home| facts.is_voter(home) && facts.is_reachable(home))
         {
             return Some(home);
         }

@@ -189,6 +189,10 @@ impl Facts<char> for World {
     fn has_map(&self) -> bool {
         self.case.kind == Kind::Map && self.value.is_some()
     }
+    fn is_voter(&self, _: char) -> bool {
+        true
+    }
+
     fn has_promised(&self, home: char) -> bool {
         !matches!(self.case.of(home), Empty | Sealed)
     }

@@ -27,7 +27,7 @@ pub(super) const LATE_MIN: Duration = Duration::from_millis(100);
 const LATE_MAX: Duration = Duration::from_secs(1);
 
 /// A home replica has this much more time for each byte of the state.
-const LATE_PER_BYTE: Duration = Duration::from_nanos(500);
+pub(super) const LATE_PER_BYTE: Duration = Duration::from_nanos(500);
 
 /// How often a write that waits for a home replica looks whether it has fallen silent.
 const LOOK_PERIOD: Duration = Duration::from_millis(20);

@@ -1,0 +1,45 @@
+//! One read and one write for the jobs that wait for a key.
+
+use crate::job::{Job, check_after_read, operations};
+use crate::operation::Operation;
+use crate::sharing::run_first_jobs;
+use crate::store::{Failure, Key};
+use crate::turn::Reading;
+
+/// Reads the key, runs the jobs, and writes the result. Leaves the unanswered jobs in `batch`. All
+/// of them must be blind, or all decided.
+pub(crate) async fn attempt(key: &Key<'_>, batch: &mut Vec<Job>) -> Result<(), Failure> {
+    let mut reading = read(key, batch).await?;
+    let found = reading.found();
+    if !check_after_read(batch, key, &reading.read, &found).await {
+        return Ok(());
+    }
+    let (draft, replies) = run_first_jobs(&found, key.rules(&found), &operations(batch));
+    let written = reading.carry_out(&draft).await?;
+    for (job, replies) in batch.drain(..replies.len()).zip(replies) {
+        job.answer(replies, &draft, &written);
+    }
+    Ok(())
+}
+
+/// Decided jobs need a ballot. Blind ones take a turn only for the order of a healthy cluster. With
+/// regions they have none, and the plain `SET`s of a string have one by their timestamps.
+async fn read<'a>(key: &'a Key<'a>, batch: &[Job]) -> Result<Reading<'a>, Failure> {
+    let added_bytes = |job: &Job| job.operations.iter().map(Operation::added_bytes).sum();
+    let bytes = batch.iter().map(added_bytes).max().unwrap_or(0);
+    if !batch.iter().all(Job::is_blind) {
+        return Reading::decided(key, bytes).await;
+    }
+    let all = || batch.iter().flat_map(|job| &job.operations);
+    let only_adds = batch.iter().all(|job| job.operations[0].only_adds());
+    let deletes = all().any(Operation::deletes);
+    let has_regions = key.has_regions();
+    if has_regions || all().all(|it| it.overwrites() && !it.deletes()) {
+        let read = key.read_for_write(key.get(), only_adds, deletes).await;
+        let read = read.map_err(|error| Failure::Other(error.into()))?;
+        if has_regions || read.siblings.iter().all(|sibling| sibling.element.is_none()) {
+            return Ok(Reading::new(key, read));
+        }
+    }
+    Reading::blind(key, bytes, only_adds, deletes).await
+}
