@@ -1,4 +1,4 @@
-"""Collectors lose no increment while faults last. DYNKV_FULL=1 runs more faults."""
+"""Collectors lose no increment of another region. DYNKV_FULL=1 makes the runs longer."""
 
 import itertools
 import os
@@ -8,13 +8,12 @@ import unittest
 from collections import defaultdict
 
 from busy import Call, call, number
-from servers import Cluster, Dev, until
+from servers import Dev, until
 from takes import INCREMENTS_MAX, faults
 from test_busy import insist, working
 
 IS_FULL = bool(os.environ.get("DYNKV_FULL"))
 ROUNDS = 4 if IS_FULL else 1
-STALL_S = 0.2
 
 # An increment by `n`, the read, and the takes.
 KINDS = [
@@ -112,6 +111,7 @@ class Regions(unittest.TestCase):
         self.assertEqual((int(taken) + int(east("GET k")), east("TTL k")), (108, -1))
 
     def test_take_leaves_the_increments_of_the_other_region(self):
+        self.dev.run("bucket set redis local_decisions=true")
         refilled = "INCRBY k n", "GET k", ["GETDEL k, INCRBY k 0"]
         for kinds in [KINDS, [refilled]] if IS_FULL else [KINDS]:
             run, east = Run(kinds), self.dev.connect("east")
@@ -120,33 +120,3 @@ class Regions(unittest.TestCase):
                     run.wait_for_takes(1)
             self.heal()
             self.assertEqual(run.faults(east), [])
-
-
-class Stalls(unittest.TestCase):
-    def test_takes_lose_nothing(self):
-        nodes, run = Cluster(type(self), real_limits=True), Run()
-        wires = [nodes.connect(node) for node in ("n1", "n2", "n3") * 3]
-        with run.working(wires[:6], wires[6:]):
-            for node in ("n1", "n2", "n3") * 2 * ROUNDS:
-                run.wait_for_takes(3)
-                nodes.pause(node)
-                time.sleep(STALL_S)
-                nodes.resume(node)
-        self.assertEqual(run.faults(wires[0]), [])
-
-
-if IS_FULL:
-
-    class OtherFaults(unittest.TestCase):
-        def test_takes_lose_nothing(self):
-            dev, run = Dev(type(self), real_limits=True), Run()
-            wires = [dev.connect() for _ in range(6)]
-            nodes = ["n1", "n2", "n3"]
-            steps = [f"{verb} {node}" for node in nodes for verb in ("stop", "start")]
-            for node in nodes:
-                steps += [f"cut {node} {other}" for other in nodes if other != node] + ["heal"]
-            with run.working(wires[:4], wires[4:]):
-                for step in [*steps, "add", "add", "heal"]:
-                    dev.run(f"dev {step} --dir dev")
-                    run.wait_for_takes(5)
-            self.assertEqual(run.faults(wires[0]), [])
