@@ -68,13 +68,19 @@ class Pool:
     def __init__(self, address: str, port: int, tls: ssl.SSLContext | None = None) -> None:
         self.address = (address, port)
         self.tls = tls
+        #: A Redis command that each connection sends first.
+        self.login = b""
         self.idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
         self.busy: set[asyncio.StreamWriter] = set()
 
     async def prepare(self, requests: int) -> None:
         """Opens the connections for so many concurrent requests."""
         while len(self.idle) < requests:
-            self.idle.append(await asyncio.open_connection(*self.address, ssl=self.tls))
+            reader, writer = await asyncio.open_connection(*self.address, ssl=self.tls)
+            if self.login:
+                writer.write(self.login)
+                await read_redis(reader)
+            self.idle.append((reader, writer))
 
     async def call(
         self, request: bytes, read: Callable[[asyncio.StreamReader], Awaitable[Any]]

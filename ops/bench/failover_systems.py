@@ -202,12 +202,14 @@ class Dynkv(System):
 class DynkvGateway(Dynkv):
     """The client calls `dyn gateway` on its own host, whose Rust client knows all nodes."""
 
+    ports = f"--http {CLIENT}:7480"
+
     def connect(self, tls: ssl.SSLContext) -> Client:
         self.nodes.run(
             f"cert client gateway --role writer --host {CLIENT} --ca ca --out gateway.toml"
             f" {self.nodes.seeds()}"
         )
-        self.nodes.spawn("gateway", f"gateway --http {CLIENT}:7480 --cluster gateway.toml")
+        self.nodes.spawn("gateway", f"gateway {self.ports} --cluster gateway.toml")
         return Client([Pool(CLIENT, 7480, tls)], PATIENT_S)
 
     async def choose(self, role: str) -> int:
@@ -219,6 +221,30 @@ class DynkvGateway(Dynkv):
         if max(sent) <= 0.8 * sum(sent):
             raise AttemptError(f"the gateway prefers no node: it has sent them {sent} bytes")
         return HOSTS[sent.index(max(sent))]
+
+
+class DynkvPort(DynkvGateway):
+    """The client calls the Redis port of that gateway, with strings, hashes and counters."""
+
+    ports = f"{DynkvGateway.ports} --redis {CLIENT}:6379"
+
+    def connect(self, tls: ssl.SSLContext) -> Client:
+        super().connect(tls)
+        port = Pool(CLIENT, 6379, tls)
+        port.login = command(b"AUTH", b"load", self.nodes.token().encode())
+        return Client([port], PATIENT_S)
+
+    async def choose(self, role: str) -> int:
+        """Each node leads a third of the keys."""
+        return HOSTS[0]
+
+    async def put(self, key: str, value: bytes) -> None:
+        name = key.encode()
+        writes = (b"SET", name, value), (b"HSET", name, b"field", value), (b"INCR", name)
+        await self.client.call(command(*writes[sum(name) % len(writes)]), read_redis)
+
+    async def has(self, key: str) -> bool:
+        return await self.client.call(command(b"EXISTS", key.encode()), read_redis) == b"1"
 
 
 class Etcd(System):
@@ -345,6 +371,7 @@ class Valkey(System):
 SYSTEMS: dict[str, type[System]] = {
     "dynkv": DynkvGateway,
     "dynkv-http": Dynkv,
+    "dynkv-redis": DynkvPort,
     "etcd": Etcd,
     "valkey": Valkey,
 }
