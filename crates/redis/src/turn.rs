@@ -2,6 +2,7 @@
 //! (`docs/internals/protocols/turns.md`).
 
 use dynkv_client::proto::ContextToken;
+use dynkv_client::vclock::HybridTime;
 use dynkv_client::{Context, Error, Fetched, Turn, TurnRequest};
 
 use crate::draft::Draft;
@@ -58,7 +59,7 @@ impl<'a> Reading<'a> {
     pub(crate) async fn carry_out(&mut self, draft: &Draft<'_>) -> Result<Written, Failure> {
         let Reading { key, read } = &*self;
         let turn = read.turn.as_deref().copied();
-        let mut writes = plan(draft, turn.and_then(|it| it.ballot).map(|it| it.as_u64()));
+        let mut writes = plan(draft, turn.and_then(|it| it.ballot).map(HybridTime::as_u64));
         if writes == [Write::Delete] && key.has_nothing_to_delete(read, read.has_open_life()) {
             writes.clear();
         }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use dynkv_net::Liveness;
 use dynkv_proto::{
     Actor, EndTurn, EndTurnReply, Failure, FailureCode, Get, State, TakeTurn, TurnId, TurnReply,
+    Version,
 };
 use dynkv_state::{Merged, Now, Operation};
 use dynkv_vclock::{CausalContext, Dot, HybridTime};
@@ -237,7 +238,7 @@ impl Turn {
             seen: merged.state.context().clone(),
             seen_time: merged.state.latest_time(),
             is_absent: visible().next().is_none(),
-            expires_ms: visible().filter_map(|version| version.expires_ms()).min(),
+            expires_ms: visible().filter_map(Version::expires_ms).min(),
             now: facts.now,
             merged: facts.merged,
             homes_read: context.homes_read,
