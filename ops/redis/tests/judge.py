@@ -16,6 +16,8 @@ PERIOD_S = 100_000
 
 # The promise leaves out the replies to calls that have only these commands.
 READS = re.compile("GET |HGET")
+# Between two equal lifetimes, these decide by the time that has passed.
+COMPARES_LIFETIMES = re.compile(r"EXPIRE k \d+ [GL]T")
 
 
 @dataclass(frozen=True)
@@ -65,7 +67,10 @@ def state_of(wire, key):
 
 
 def promised(commands, replies):
-    return () if all(map(READS.match, commands)) else replies
+    if all(map(READS.match, commands)):
+        return []
+    pairs = zip(commands, replies, strict=True)
+    return [reply for command, reply in pairs if not COMPARES_LIFETIMES.match(command)]
 
 
 class Judge:

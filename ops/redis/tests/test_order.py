@@ -162,7 +162,7 @@ class TheJudge(Judged):
 
     def test_merged_replacements_fail(self):
         a, b = (b"a", b"1"), (b"b", b"2")
-        calls = [("DEL k, HSET k a 1", (0, 1), 0, 1), ("DEL k, HSET k b 2", (0, 1), 0, 1)]
+        calls = [("DEL k, HSET k a 1", (1, 1), 0, 1), ("DEL k, HSET k b 2", (0, 1), 0, 1)]
         self.assertTrue(self.explains(None, calls, (a,)))
         self.assertFalse(self.explains(None, calls, (a, b)))
 
