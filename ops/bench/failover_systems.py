@@ -244,7 +244,7 @@ class DynkvPort(DynkvGateway):
         await self.client.call(command(*writes[sum(name) % len(writes)]), read_redis)
 
     async def has(self, key: str) -> bool:
-        return await self.client.call(command(b"EXISTS", key.encode()), read_redis) == b"1"
+        return int(await self.client.call(command(b"EXISTS", key.encode()), read_redis)) == 1
 
 
 class Etcd(System):
