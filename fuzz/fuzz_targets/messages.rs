@@ -16,26 +16,27 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     Admit AdmitReply BeginFetch BeginFetchReply BucketLoad BucketLoadReply BucketSizes
     BucketSizesReply Clock ClockReply Compact CompactReply CopyRecords CopyRecordsReply Create
     CreateReply CreateSnapshot CreateSnapshotReply DeleteSnapshot DeleteSnapshotReply Diff DiffReply
-    DiskUse DiskUseReply DrainHints DrainHintsReply EditMap EditMapReply EndFetch Enrol EnrolReply
-    Expiring ExpiringReply Failure FetchPiece FetchPieceReply FindRepetition FindRepetitionReply
-    FoundingAccept FoundingAcceptReply FoundingPrepare FoundingPrepareReply FoundingTell
-    FoundingTellReply Freeze FreezeReply GcAskBatch GcAskBatchReply GcAskKeeper GcAskKeeperReply
-    GcDecideBatch GcDropBatch GcDropReply GcOffer GcOfferReply GcPrepareBatch GcVotesReply Get
-    GetReply Gossip GossipReply Health HealthReply Hints HintsReply Holding HoldingReply InspectKey
-    InspectKeyReply InspectPartition InspectPartitionReply KeeperList KeeperListReply KeyLoad
-    KeyLoadReply LimitTransfers LimitTransfersReply List ListAll ListBuckets ListBucketsReply
-    ListMany ListManyReply ListReply Metrics MetricsReply NoteBackup NotedReply Progress
-    ProgressReply Promise PromiseReply PromisedPut Propose ProposeReply Put PutLookup PutLookupReply
-    PutReply PutWith ReconfigAccept ReconfigAcceptReply ReconfigExchange ReconfigExchangeReply
-    ReconfigJoin ReconfigJoinReply ReconfigPrepare ReconfigPrepareReply ReconfigReady
-    ReconfigReadyReply Redundancy RedundancyReply Refill Repair RepairReply RepairStatus
-    RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList ReplicaListMany ReplicaListManyReply
-    ReplicaListReply ReplicaPut ReplicaPutReply Restore RollCall RollCallReply Scoped
-    SetBackgroundShare SetBackgroundShareReply Snapshots SnapshotsReply States StatesReply Status
-    StatusReply StopRepair StopRepairReply StopVerify StopVerifyReply StoresAside StoresAsideReply
-    TakeSnapshot Touch TrackEmptying TrackEmptyingReply Transfers TransfersReply TreeCompare
-    TreeCompareReply TreeRoots TreeRootsReply Trees TreesReply Verify VerifyReply VerifyStatus
-    VerifyStatusReply View ViewReply WatchPoll WatchPollReply WatchStart WatchStartReply
+    DiskUse DiskUseReply DrainHints DrainHintsReply EditMap EditMapReply EndFetch EndTurn
+    EndTurnReply Enrol EnrolReply Expiring ExpiringReply Failure FetchPiece FetchPieceReply
+    FindRepetition FindRepetitionReply FoundingAccept FoundingAcceptReply FoundingPrepare
+    FoundingPrepareReply FoundingTell FoundingTellReply Freeze FreezeReply GcAskBatch
+    GcAskBatchReply GcAskKeeper GcAskKeeperReply GcDecideBatch GcDropBatch GcDropReply GcOffer
+    GcOfferReply GcPrepareBatch GcVotesReply Get GetReply Gossip GossipReply Health HealthReply
+    Hints HintsReply Holding HoldingReply InspectKey InspectKeyReply InspectPartition
+    InspectPartitionReply KeeperList KeeperListReply KeyLoad KeyLoadReply LimitTransfers
+    LimitTransfersReply List ListAll ListBuckets ListBucketsReply ListMany ListManyReply ListReply
+    Metrics MetricsReply NoteBackup NotedReply Progress ProgressReply Promise PromiseReply
+    PromisedPut Propose ProposeReply Put PutLookup PutLookupReply PutReply PutWith ReconfigAccept
+    ReconfigAcceptReply ReconfigExchange ReconfigExchangeReply ReconfigJoin ReconfigJoinReply
+    ReconfigPrepare ReconfigPrepareReply ReconfigReady ReconfigReadyReply Redundancy RedundancyReply
+    Refill Repair RepairReply RepairStatus RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList
+    ReplicaListMany ReplicaListManyReply ReplicaListReply ReplicaPut ReplicaPutReply Restore
+    RollCall RollCallReply Scoped SetBackgroundShare SetBackgroundShareReply Snapshots
+    SnapshotsReply States StatesReply Status StatusReply StopRepair StopRepairReply StopVerify
+    StopVerifyReply StoresAside StoresAsideReply TakeSnapshot TakeTurn TakeTurnReply Touch
+    TrackEmptying TrackEmptyingReply Transfers TransfersReply TreeCompare TreeCompareReply TreeRoots
+    TreeRootsReply Trees TreesReply Verify VerifyReply VerifyStatus VerifyStatusReply View ViewReply
+    WatchPoll WatchPollReply WatchStart WatchStartReply
 );
 
 fn decode<M: Message>(header: &[u8]) {

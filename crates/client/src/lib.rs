@@ -33,6 +33,8 @@ mod view;
 mod watch;
 
 pub use calls::trace::{Trace, TracedStep};
+#[doc(hidden)]
+pub use calls::turn::{Turn, TurnRequest};
 pub use client::Client;
 pub use cluster_file::{ClusterFile, ClusterFileError};
 pub use data::context::{Context, ParseContextError};
@@ -43,8 +45,6 @@ pub use data::map::{Map, MapContext};
 pub use data::map_change::ChangeMap;
 pub use data::put::{Delete, Put, Stored};
 pub use data::replace::{Replace, ReplaceError, Replaced};
-#[doc(hidden)]
-pub use data::turn::{Turn, TurnRequest};
 pub use data::update::{Next, Update};
 pub use dynkv_proto::Quorum;
 pub use error::{ConnectError, Error, SeedFailure};

@@ -212,7 +212,7 @@ pub use trees::{
     StateEntry, StateQuery, States, StatesReply, TreeCompare, TreeCompareReply, TreeRoots,
     TreeRootsReply,
 };
-pub use turn::{EndTurn, EndTurnReply, TakeTurn, TurnId, TurnReply};
+pub use turn::{EndTurn, EndTurnReply, TakeTurn, TakeTurnReply, TurnId};
 pub use watch::{
     CursorToken, PartitionSet, WatchPoll, WatchPollReply, WatchStart, WatchStartReply, WatchedKey,
 };

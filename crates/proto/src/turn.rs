@@ -22,7 +22,7 @@ array! {
 
 message! {
     /// Reads a key when the earlier turns at this node have ended. Body: as for a [`Get`].
-    TAKE_TURN, TakeTurn => TurnReply {
+    TAKE_TURN, TakeTurn => TakeTurnReply {
         /// The read.
         get: Get,
         /// Whether the read collects the promises of a ballot.
@@ -43,7 +43,7 @@ impl TakeTurn {
 
 message! {
     /// The turn has begun. Body: as for a [`GetReply`].
-    TAKE_TURN_REPLY, TurnReply {
+    TAKE_TURN_REPLY, TakeTurnReply {
         /// The answer to the read.
         get: GetReply,
         /// The turn.
@@ -56,21 +56,21 @@ message! {
     }
 }
 
-impl TurnReply {
+impl TakeTurnReply {
     /// Creates the reply.
     pub fn new(
         get: GetReply,
         id: TurnId,
         ballot: Option<HybridTime>,
         needs_write: bool,
-    ) -> TurnReply {
-        TurnReply { get, id, ballot, needs_write }
+    ) -> TakeTurnReply {
+        TakeTurnReply { get, id, ballot, needs_write }
     }
 }
 
 message! {
     /// Ends the turn in its scope without a change. If the turn
-    /// [needs a write](TurnReply::needs_write), its read is stored on a majority.
+    /// [needs a write](TakeTurnReply::needs_write), its read is stored on a majority.
     exhaustive END_TURN, EndTurn => EndTurnReply {
         /// The key and the time limit.
         get: Get,

@@ -2,6 +2,7 @@
 
 use crate::job::{Job, check_after_read, operations};
 use crate::operation::Operation;
+use crate::plan::{Write, plan};
 use crate::sharing::run_first_jobs;
 use crate::store::{Failure, Key};
 use crate::turn::Reading;
@@ -10,6 +11,10 @@ use crate::turn::Reading;
 /// of them must be blind, or all decided.
 pub(crate) async fn attempt(key: &Key<'_>, batch: &mut Vec<Job>) -> Result<(), Failure> {
     let mut reading = read(key, batch).await?;
+    if key.has_regions() && rewrites_string(key, &reading, batch) {
+        // A concurrent decided write would undo its lifetime. In a cut, it must go on all the same.
+        reading = Reading::decided(key, added_bytes(batch)).await.unwrap_or(reading);
+    }
     let found = reading.found();
     if !check_after_read(batch, key, &reading.read, &found).await {
         return Ok(());
@@ -25,8 +30,7 @@ pub(crate) async fn attempt(key: &Key<'_>, batch: &mut Vec<Job>) -> Result<(), F
 /// Decided jobs need a ballot. Blind ones take a turn only for the order of a healthy cluster. With
 /// regions they have none, and the plain `SET`s of a string have one by their timestamps.
 async fn read<'a>(key: &'a Key<'a>, batch: &[Job]) -> Result<Reading<'a>, Failure> {
-    let added_bytes = |job: &Job| job.operations.iter().map(Operation::added_bytes).sum();
-    let bytes = batch.iter().map(added_bytes).max().unwrap_or(0);
+    let bytes = added_bytes(batch);
     if !batch.iter().all(Job::is_blind) {
         return Reading::decided(key, bytes).await;
     }
@@ -42,4 +46,20 @@ async fn read<'a>(key: &'a Key<'a>, batch: &[Job]) -> Result<Reading<'a>, Failur
         }
     }
     Reading::blind(key, bytes, only_adds, deletes).await
+}
+
+/// Whether jobs without a turn would write a string that depends on the one that they have read.
+fn rewrites_string(key: &Key<'_>, reading: &Reading<'_>, batch: &[Job]) -> bool {
+    if reading.has_turn() || batch.iter().all(|job| job.operations[0].overwrites()) {
+        return false;
+    }
+    let found = reading.found();
+    let (draft, _) = run_first_jobs(&found, key.rules(&found), &operations(batch));
+    !draft.is_overwritten && matches!(plan(&draft, None)[..], [Write::Put(..)])
+}
+
+/// The jobs of a batch mostly replace each other's bytes.
+fn added_bytes(batch: &[Job]) -> usize {
+    let of_job = |job: &Job| job.operations.iter().map(Operation::added_bytes).sum();
+    batch.iter().map(of_job).max().unwrap_or(0)
 }

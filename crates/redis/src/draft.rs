@@ -28,6 +28,8 @@ pub(crate) struct Rules {
     /// Whether the changes of a map need [guards](Guards) for their order. Never with `safety`.
     pub(crate) is_ordered: bool,
     pub(crate) has_safety: bool,
+    /// Whether each region decides alone. Only the increments of a counter then add up.
+    pub(crate) decides_locally: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,10 +115,13 @@ impl<'a> Draft<'a> {
                 }
                 self.check_bytes(value.len())?;
                 self.guard_set(*life);
-                self.replace(
-                    Data::Value(Value { bytes: value.clone(), ..Value::default() }),
-                    *life,
-                );
+                // Django begins to count with `SET NX`.
+                let data = if self.may_begin_counter() && only.nx && integer(value).is_some() {
+                    Data::Map(Fields::from([(COUNTER_FIELD.into(), value.clone())]))
+                } else {
+                    Data::Value(Value { bytes: value.clone(), ..Value::default() })
+                };
+                self.replace(data, *life);
                 old.unwrap_or(OK)
             }
             Operation::GetDelete => self.read(&Read::Get).inspect(|_| self.take())?,
@@ -176,6 +181,11 @@ impl<'a> Draft<'a> {
             }
             Operation::TakeBack(_) => false.into(),
         })
+    }
+
+    /// A counter in place of a string that was read would take two writes.
+    fn may_begin_counter(&self) -> bool {
+        self.rules.decides_locally && !matches!(self.found.data, Data::Value(_))
     }
 
     /// Whether the key exists, and has only the data of these writes.

@@ -4,8 +4,11 @@
 //! could give up a `SET` at a paused gateway, log out at another one, and the `SET` would then read
 //! the logout and replace it. A job that has read earlier is dropped, or is checked again.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use dynkv_client::{Error, Fetched};
+use dynkv_client::proto::PutId;
+use dynkv_client::{Error, Fetched, Sibling};
 use dynkv_http::port::Peer;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -13,7 +16,6 @@ use tokio::time::Instant;
 use crate::draft::Draft;
 use crate::found::Found;
 use crate::operation::{Copied, Operation};
-use crate::rename::Assigned;
 use crate::reply::{Reply, TRY_AGAIN, bulk, error};
 use crate::store::{Key, Written};
 
@@ -99,6 +101,21 @@ impl Job {
         let old = Box::pin(Key { name, ..*key }.read()).await?;
         self.checked = Some(assigned);
         Ok(old.writes != writes)
+    }
+}
+
+/// The writes that have made the values of a key, or of its fields. Increments are not among them.
+struct Assigned(BTreeSet<PutId>);
+
+impl Assigned {
+    fn of(siblings: &[Sibling]) -> Assigned {
+        let assigns = |it: &&Sibling| it.element.as_ref().is_none_or(|it| it.value.is_some());
+        Assigned(siblings.iter().filter(assigns).map(|it| it.put_id).collect())
+    }
+
+    /// A copy assigns. If the changes of the key have one order, it also replaces all earlier ones.
+    fn may_be_copied_since(&self, earlier: &Assigned, is_ordered: bool) -> bool {
+        !self.0.is_subset(&earlier.0) && (!is_ordered || self.0.is_disjoint(&earlier.0))
     }
 }
 

@@ -159,6 +159,7 @@ pub(crate) mod tests {
         one_life: true,
         is_ordered: false,
         has_safety: true,
+        decides_locally: false,
     };
 
     /// A semicolon parts jobs, and a comma the commands of one `MULTI`.

@@ -3,13 +3,10 @@
 //! Invariant: a copy is taken back only if this command has certainly not deleted the old key. That
 //! removes only the elements of its own write, so the copy of another command stays.
 
-use std::collections::BTreeSet;
 use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_client::Sibling;
-use dynkv_client::proto::PutId;
 use tokio::time::sleep;
 
 use crate::command::Keyed;
@@ -18,7 +15,7 @@ use crate::found::Found;
 use crate::keyspace::{Allowance, Keyspace, OWN_BYTES};
 use crate::operation::{Copied, Data, Life, NEVER, Operation, Origin};
 use crate::reply::{OK, Reply, error};
-use crate::store::{Failure, Key, time_left};
+use crate::store::{Failure, time_left};
 use crate::turn::Reading;
 
 /// The last part of the command's time is kept for taking the copy back.
@@ -27,21 +24,6 @@ const TAKE_BACK_TIME: Duration = Duration::from_millis(700);
 /// Two commands that swap their keys wait for each other's turns. A random pause before the next
 /// try lets one of them go first.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-
-/// The writes that have made the values of a key, or of its fields. Increments are not among them.
-pub(crate) struct Assigned(BTreeSet<PutId>);
-
-impl Assigned {
-    pub(crate) fn of(siblings: &[Sibling]) -> Assigned {
-        let assigns = |it: &&Sibling| it.element.as_ref().is_none_or(|it| it.value.is_some());
-        Assigned(siblings.iter().filter(assigns).map(|it| it.put_id).collect())
-    }
-
-    /// A copy assigns. If the changes of the key have one order, it also replaces all earlier ones.
-    pub(crate) fn may_be_copied_since(&self, earlier: &Assigned, is_ordered: bool) -> bool {
-        !self.0.is_subset(&earlier.0) && (!is_ordered || self.0.is_disjoint(&earlier.0))
-    }
-}
 
 impl Keyspace<'_> {
     pub(crate) async fn rename(&self, from: &Bytes, to: &Bytes) -> Result<Reply, Reply> {
@@ -82,13 +64,26 @@ impl Keyspace<'_> {
         copied: &mut Copied,
     ) -> Result<bool, Reply> {
         let mut is_first = true;
+        let mut refusal = None;
         loop {
             if !std::mem::take(&mut is_first) {
                 sleep(PAUSE_MAX.mul_f64(rand::random())).await;
             }
-            time_left(self.allowance.deadline)?;
+            time_left(self.allowance.deadline).map_err(|late| refusal.take().unwrap_or(late))?;
             let old = self.key(from);
-            let mut reading = read_old(&old).await?;
+            // The turn keeps other writers out until the copy is made, unless that takes too long.
+            let mut reading = if old.has_safety {
+                match Reading::decided(&old, 0).await {
+                    Ok(reading) => reading,
+                    Err(Failure::Refused(error)) => {
+                        refusal = Some(error);
+                        continue;
+                    }
+                    Err(Failure::Invalid(error) | Failure::Other(error)) => return Err(error),
+                }
+            } else {
+                Reading::new(&old, old.get().await?)
+            };
             let found = reading.found();
             if !found.data.exists() || from == to {
                 match reading.store_read().await {
@@ -126,15 +121,4 @@ impl Keyspace<'_> {
             }
         }
     }
-}
-
-/// Reads the old key. Its turn keeps other writers out until the copy is made, unless that takes
-/// too long. If no node gives a turn, the copy and the delete wait for theirs.
-async fn read_old<'a>(key: &'a Key<'a>) -> Result<Reading<'a>, Reply> {
-    if key.has_safety
-        && let Ok(reading) = Reading::decided(key, 0).await
-    {
-        return Ok(reading);
-    }
-    Ok(Reading::new(key, key.get().await?))
 }

@@ -113,6 +113,7 @@ impl<'a> Key<'a> {
             // With regions, one order would have to wait for the other region.
             is_ordered: one_life && !self.has_safety && !self.has_regions(),
             has_safety: self.has_safety,
+            decides_locally: self.has_regions() && view.buckets().local_decisions(self.bucket),
         }
     }
 

@@ -209,12 +209,14 @@ class InRegions(unittest.TestCase):
         dev = Dev(type(self), "--regions east,west", real_limits=True)
         dev.run("bucket set redis local_decisions=true")
         dev.run("dev cut east west --dir dev")
-        for region, address in dev.ready["redis_ports"].items():
+        for address in dev.ready["redis_ports"].values():
             visit = self.django(f"redis://{address}")
             pages = "/login", "/cycle", "/me", "/logout"
             self.assertEqual([visit(page) for page in pages], ["ada", "ada", "ada", ""])
-            self.assertEqual([cache.add(region, 1), cache.add(region, 9)], [True, False])
-            self.assertEqual(cache.incr(region), 2)
+            self.assertEqual([cache.add("hits", 0), cache.add("hits", 9)], [True, False])
+            self.assertEqual([cache.incr("hits"), cache.incr("hits")], [1, 2])
+        until(lambda: "are up to date" in dev.run("dev heal --dir dev"))
+        self.assertEqual(cache.incr("hits"), 5)
 
 
 class WithOverlap(OnDev):

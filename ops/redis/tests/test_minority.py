@@ -23,6 +23,7 @@ class Minority(unittest.TestCase):
         self.assertIsNone(wire("GET session"))
         self.assertRegex(wire("SET session lock NX"), "^TRYAGAIN .* 2 home replicas, but got 1")
         self.assertIsNone(wire("GET session"))
+        self.assertRegex(wire("RENAME session other"), "^TRYAGAIN .*a decided command needs")
 
         # A delete of what only fallbacks have would leave the older values.
         dev.run(f"dev stop {place['home_replicas'][2]['node']} --graceful --dir dev")

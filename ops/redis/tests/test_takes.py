@@ -110,6 +110,17 @@ class Regions(unittest.TestCase):
         self.heal()
         self.assertEqual((int(taken) + int(east("GET k")), east("TTL k")), (108, -1))
 
+    def test_increment_of_a_string_undoes_no_first_expiry(self):
+        east, west = self.dev.connect("east"), self.dev.connect("west")
+        self.assertEqual(west("SET limited 0"), "OK")
+        until(lambda: east("EXISTS limited"))
+        west.send("INCR limited")
+        time.sleep(0.07)
+        until(lambda: east("EXPIRE limited 900") == 1)
+        west.reply()
+        self.heal()
+        self.assertGreater(east("TTL limited"), 0)
+
     def test_take_leaves_the_increments_of_the_other_region(self):
         self.dev.run("bucket set redis local_decisions=true")
         refilled = "INCRBY k n", "GET k", ["GETDEL k, INCRBY k 0"]

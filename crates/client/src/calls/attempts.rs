@@ -300,7 +300,8 @@ impl Attempts {
                     return self.record_unknown(error, was_second);
                 }
                 // A hurried attempt blames healthy replicas, and would hide the sick one.
-                let hides_cause = self.is_hurried
+                // So does a far node, which a turn asks after the near ones.
+                let hides_cause = (self.is_hurried || self.policy == RetryPolicy::Turn)
                     && code == FailureCode::Quorum
                     && matches!(self.refused, Some((FailureCode::Quorum, _)));
                 if !hides_cause {

@@ -14,5 +14,6 @@ mod scope;
 #[cfg(test)]
 mod specification;
 pub(crate) mod trace;
+pub(crate) mod turn;
 mod waiting;
 pub(crate) mod write;

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dynkv_proto::{EndTurn, EndTurnReply, Frame, Hops, TurnId, TurnReply};
-use dynkv_ring::{NodeId, PartitionId, Position};
-use dynkv_vclock::HybridTime;
+use dynkv_proto::{EndTurn, EndTurnReply, Frame, Hops, TakeTurnReply};
+use dynkv_ring::{PartitionId, Position};
 use tokio::time::Instant;
 
 use crate::calls::attempts::{AttemptError, Attempts, RetryPolicy};
@@ -13,29 +12,7 @@ use crate::calls::request::{Answer, Routing, read_reply};
 use crate::calls::write::{Attempt, Route};
 use crate::data::get::fetched;
 use crate::inner::{Inner, deadline};
-use crate::{Client, Error, Fetched};
-
-/// The turn that a [read](crate::Get::in_turn) asks for.
-#[derive(Clone, Copy, Debug)]
-pub struct TurnRequest {
-    /// Whether a reply depends on the read, so that the turn needs a ballot.
-    pub is_decided: bool,
-    /// The approximate bytes that its write adds.
-    pub bytes: u32,
-}
-
-/// The right to write a key next, after a read of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Turn {
-    pub(crate) id: TurnId,
-    /// The node that has answered. It is the leader, or forwards to it.
-    pub(crate) node: NodeId,
-    pub(crate) asked_at: Instant,
-    /// The time of its ballot, if it is decided.
-    pub ballot: Option<HybridTime>,
-    /// Whether no reply may use the read until the write or [`Client::end_turn`] has succeeded.
-    pub needs_write: bool,
-}
+use crate::{Client, Error, Fetched, Turn};
 
 impl Inner {
     /// Whether a request for a turn passes over a replica from its beginning.
@@ -61,7 +38,7 @@ impl Inner {
 }
 
 fn read(frame: &Frame, asked_at: Instant) -> Result<Answer<Fetched>, AttemptError> {
-    let TurnReply { get, id, ballot, needs_write, .. } = read_reply(frame)?;
+    let TakeTurnReply { get, id, ballot, needs_write, .. } = read_reply(frame)?;
     let mut answer = fetched(get, frame.body.clone())?;
     answer.value.turn = Some(Box::new(Turn { id, node: id.leader, asked_at, ballot, needs_write }));
     Ok(answer)

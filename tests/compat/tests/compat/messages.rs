@@ -567,8 +567,8 @@ fn messages_keep_their_numbers_and_bytes() {
     part(&mut pins, "Scope with a turn", scope);
     let source = &mut Source::default();
     message(&mut pins, "TakeTurn", TakeTurn::new(Sample::sample(source), true, 3, false));
-    let reply = TurnReply::new(Sample::sample(source), turn, Some(ballot.0), true);
-    message(&mut pins, "TurnReply", reply);
+    let reply = TakeTurnReply::new(Sample::sample(source), turn, Some(ballot.0), true);
+    message(&mut pins, "TakeTurnReply", reply);
     message(&mut pins, "EndTurn", EndTurn { get: Sample::sample(source) });
     message(&mut pins, "EndTurnReply", EndTurnReply { view: Digest(1) });
     message(&mut pins, "BucketLoad", BucketLoad::default());

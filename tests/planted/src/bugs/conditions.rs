@@ -53,7 +53,7 @@ bugs! {
     /// A leader needs no promise but its own.
     PromiseOfLeaderAlone {
         "node/coordinator/write/lead.rs":
-            "majority(homes.len()) as u8" => "if $on { 1 } else { $old }",
+            "majority(voters.len()) as u8" => "if $on { 1 } else { $old }",
     }
 
     /// A retry succeeds because its version exists, although another write has won against it.
@@ -68,7 +68,7 @@ bugs! {
     /// A conditional write gets its timestamp when it is written, not from its ballot.
     TimeAfterBallot {
         "node/replica/write.rs":
-            "Some(time) if time > latest" =>
+            "Some((time, _)) if time > replaced" =>
             "Some(_) if $on => replica.time_after(latest, replica.env.wall_ms()), $old",
     }
 

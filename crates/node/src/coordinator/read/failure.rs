@@ -67,8 +67,10 @@ impl Read<'_> {
             .map(|home| format!("{home}: it does not serve the partition now"));
         let errors = self.errors.iter().cloned();
         let why = Vec::from_iter(errors.chain(unable).chain(unreachable).chain(sealed));
+        let is_turn = self.round.is_some_and(|round| round.turn.is_some());
+        let what = if is_turn { "a decided command" } else { "a conditional write" };
         let message = format!(
-            "a conditional write needs {needed} home replicas, but got {} ({}): nothing was written; see `dyn status`",
+            "{what} needs {needed} home replicas, but got {} ({}): nothing was written; see `dyn status`",
             self.promisers().len(),
             why.join("; ")
         );

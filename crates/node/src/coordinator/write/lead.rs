@@ -4,13 +4,12 @@
 //! The leader collects promises and states, checks the condition in the transaction that writes,
 //! and counts only the acknowledgements of replicas that have kept their promise.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_proto::{
     Ballot, BucketProperties, Conflict, Digest, Failure, FailureCode, State, majority,
 };
-use dynkv_ring::NodeId;
 use dynkv_state::Effect;
 use dynkv_vclock::HybridTime;
 use tokio::time::{Instant, timeout};
@@ -27,6 +26,7 @@ use crate::{
         write::{
             check::Write,
             late_disk::{check_disk, disk_is_late, patience},
+            promisers::Promisers,
             replicate::Claims,
             retry::{Earlier, find_earlier_attempts},
             transaction::Written,
@@ -58,13 +58,6 @@ pub(super) struct Promised {
     /// The latest timestamp of the key, if the write needs it absent and has found it so. No other
     /// tag returns, so no other condition can hold again after a repetition has won.
     pub(super) absent_at: Option<HybridTime>,
-}
-
-/// The home replicas that have promised a ballot.
-pub(super) struct Promisers {
-    pub(super) ballot: Ballot,
-    pub(super) homes: BTreeSet<NodeId>,
-    pub(super) needed: u8,
 }
 
 /// Waits until this node leads no other write of the key. The `answer` then holds its lock.

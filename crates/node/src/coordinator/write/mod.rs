@@ -21,6 +21,7 @@ pub(super) mod map;
 mod once;
 pub(super) mod open_turns;
 pub(super) mod own_copy;
+mod promisers;
 pub(super) mod put;
 mod replicate;
 pub(super) mod reply;
@@ -47,11 +48,11 @@ use crate::{
             check::Write,
             late::check_not_late,
             lead::{Leader, Promised},
+            open_turns::Turn,
             replicate::{LocalVersion, replicate},
             reply::PendingReply,
             retry::{Earlier, find_earlier_attempts},
             transaction::{Lack, Transacted, Written, write_here, write_promised},
-            turn::Turn,
         },
     },
     core::Core,

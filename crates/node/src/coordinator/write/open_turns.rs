@@ -5,17 +5,45 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use dynkv_proto::Actor;
 use dynkv_ring::Position;
+use dynkv_state::{Merged, Now};
+use dynkv_vclock::{CausalContext, HybridTime};
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::{coordinator::write::turn::Turn, replica::promises::KeyLock};
+use crate::{
+    coordinator::write::{own_copy::Basis, promisers::Promisers},
+    replica::promises::KeyLock,
+};
 
 /// A turn passes so long after it has given up its lock, even without a rival.
 const OPEN_FOR: Duration = Duration::from_secs(2);
 
 /// Limit for the open turns of a node.
 const OPEN_MAX: usize = 16_384;
+
+/// What the read of a turn leaves for its write.
+pub(super) struct Turn {
+    pub(super) epoch: u64,
+    /// `None` for a blind turn.
+    pub(super) promisers: Option<Promisers>,
+    /// Whether a majority may lack a part of the read.
+    pub(super) needs_write: bool,
+    pub(super) is_second_choice: bool,
+    pub(super) state_bytes: usize,
+    /// The context and the latest timestamp of the state that was read.
+    pub(super) seen: CausalContext<Actor>,
+    pub(super) seen_time: HybridTime,
+    pub(super) is_absent: bool,
+    /// The earliest expiry of the versions that the read has shown.
+    pub(super) expires_ms: Option<u64>,
+    /// The time of the read. The write takes effect as if it had come then.
+    pub(super) now: Option<Now>,
+    pub(super) merged: Merged,
+    pub(super) homes_read: u8,
+    pub(super) bases: Vec<Basis>,
+}
 
 #[derive(Default)]
 pub(crate) struct OpenTurns(Mutex<BTreeMap<Position, Open>>);

@@ -9,11 +9,11 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::Liveness;
 use dynkv_proto::{
-    Actor, EndTurn, EndTurnReply, Failure, FailureCode, Get, State, TakeTurn, TurnId, TurnReply,
-    Version,
+    Actor, EndTurn, EndTurnReply, Failure, FailureCode, Get, State, TakeTurn, TakeTurnReply,
+    TurnId, Version,
 };
-use dynkv_state::{Merged, Now, Operation};
-use dynkv_vclock::{CausalContext, Dot, HybridTime};
+use dynkv_state::Operation;
+use dynkv_vclock::{CausalContext, Dot};
 use tokio::time::{Instant, timeout};
 
 use crate::{
@@ -29,9 +29,10 @@ use crate::{
             coordinate,
             decisions::LATE_PER_BYTE,
             late_disk::{check_disk, disk_is_late, note_wait, patience},
-            lead::{Leader, Promised, Promisers, lock_key},
+            lead::{Leader, Promised, lock_key},
             once::until_partners_are,
-            own_copy::Basis,
+            open_turns::Turn,
+            promisers::Promisers,
             reply::Reply,
             retry::Earlier,
             transaction::{Written, write_permitted},
@@ -44,28 +45,6 @@ use crate::{
 /// Other gateways wait so long for the write of a turn, plus the time for its bytes and its travel.
 const TURN: Duration = Duration::from_millis(100);
 const TURN_MAX: Duration = Duration::from_secs(1);
-
-/// What the read of a turn leaves for its write.
-pub(super) struct Turn {
-    epoch: u64,
-    /// `None` for a blind turn.
-    promisers: Option<Promisers>,
-    /// Whether a majority may lack a part of the read.
-    pub(super) needs_write: bool,
-    is_second_choice: bool,
-    pub(super) state_bytes: usize,
-    /// The context and the latest timestamp of the state that was read.
-    seen: CausalContext<Actor>,
-    seen_time: HybridTime,
-    is_absent: bool,
-    /// The earliest expiry of the versions that the read has shown.
-    expires_ms: Option<u64>,
-    /// The time of the read. The write takes effect as if it had come then.
-    now: Option<Now>,
-    merged: Merged,
-    homes_read: u8,
-    bases: Vec<Basis>,
-}
 
 /// Answers with the state of the key when its earlier turns have ended, and keeps the turn open.
 pub(crate) async fn give(core: &Core, mut context: Context, request: TakeTurn, mut answer: Answer) {
@@ -94,17 +73,19 @@ pub(crate) async fn end(core: &Core, context: Context, request: EndTurn, answer:
         }
         return answer.done(&EndTurnReply { view: view.digest }, Bytes::new());
     }
-    match &mut unchanged(core, &context, &request.get) {
-        Ok(write) => coordinate(core, context, write, answer).await,
-        Err(failure) => answer.failed(failure),
+    let checked = unchanged(&context, &request.get).and_then(|write| {
+        Ok(Write { quorum: write_quorum(core, &context, &write.key, (None, None, None))?, ..write })
+    });
+    match checked {
+        Ok(mut write) => coordinate(core, context, &mut write, answer).await,
+        Err(failure) => answer.failed(&failure),
     }
 }
 
 /// The write that replicates a key as it is.
-fn unchanged(core: &Core, context: &Context, get: &Get) -> Result<Write, Failure> {
+fn unchanged(context: &Context, get: &Get) -> Result<Write, Failure> {
     let key = checked_key(context, get.bucket.clone(), get.key.0.clone())?;
-    let quorum = write_quorum(core, context, &key, (None, None, None))?;
-    let write = Write::new(context, key, quorum, Operation::Touch(0), 0);
+    let write = Write::new(context, key, context.properties.clone(), Operation::Touch(0), 0);
     Ok(Write { reply: Reply::TurnEnded, ..write })
 }
 
@@ -112,7 +93,7 @@ fn unchanged(core: &Core, context: &Context, get: &Get) -> Result<Write, Failure
 struct Begun {
     turn: Box<Turn>,
     lasts: Duration,
-    reply: TurnReply,
+    reply: TakeTurnReply,
     body: Bytes,
 }
 
@@ -128,7 +109,7 @@ async fn read(
     if queues.turns.is_full() {
         return Err(overloaded(core, context, "open turns"));
     }
-    let mut write = unchanged(core, context, get)?;
+    let mut write = unchanged(context, get)?;
     write.adds_data = request.bytes > 0;
     write.is_second_choice = !request.is_first;
     context.properties = effective_properties(context, |it| {
@@ -173,7 +154,7 @@ async fn read(
             continue;
         }
         turn.bases = std::mem::take(&mut context.bases);
-        let reply = TurnReply::new(get, id, ballot.map(|it| it.0), turn.needs_write);
+        let reply = TakeTurnReply::new(get, id, ballot.map(|it| it.0), turn.needs_write);
         return Ok(Begun { turn, lasts, reply, body });
     }
 }
