@@ -144,10 +144,14 @@ pub(crate) async fn check_after_read(
     read: &Fetched,
     found: &Found,
 ) -> bool {
-    refuse(batch, |job| match job.peer.has_left() {
-        true => Err(error("the client has closed its side: keep it open until the reply")),
-        false if Instant::now() < key.deadline => Ok(()),
-        false => Err(Reply::Error(TRY_AGAIN, "the gateway was paused: repeat it".into())),
+    refuse(batch, |job| {
+        if job.peer.has_left() {
+            Err(error("the client has closed its side: keep it open until the reply"))
+        } else if Instant::now() < key.deadline {
+            Ok(())
+        } else {
+            Err(Reply::Error(TRY_AGAIN, "the gateway was paused: repeat it".into()))
+        }
     });
     let Some(first) = batch.first_mut() else { return false };
     let outdated = first.is_outdated(key, read, found).await;

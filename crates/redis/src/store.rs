@@ -214,8 +214,8 @@ impl<'a> Key<'a> {
     }
 }
 
-/// What a change may replace after this `read`. `context` is that of the read, or of a delete that
-/// has followed it.
+/// The context for a change that follows this `read`. If a delete has come between them, `context`
+/// is that of the delete. Otherwise it is that of the read.
 pub(crate) fn map_context(read: &Fetched, context: &Context) -> Result<MapContext, Error> {
     if *context == read.context {
         return Ok(read.map()?.context);

@@ -18,7 +18,8 @@ const MOMENT_SLACK_PARTS: u64 = 20;
 
 pub(super) fn not_shortened() -> Reply {
     error(
-        "the life of a hash or counter cannot be shortened in this cluster: run `dyn cluster enable safety`",
+        "the life of a hash or counter cannot be shortened in this cluster: \
+        run `dyn cluster enable safety`",
     )
 }
 

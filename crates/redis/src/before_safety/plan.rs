@@ -337,7 +337,9 @@ pub(crate) mod tests {
     /// A condition waits for all regions, so it matters in both directions.
     #[test]
     fn commands_become_the_right_writes() {
-        let (value, counter, hash) = ("set k 1 ex 100", "incr k; expire k 100", "hset k a 1");
+        let value = "set k 1 ex 100";
+        let counter = "incr k; expire k 100";
+        let hash = "hset k a 1";
         for (before, commands, expected) in [
             (value, "set k 2", "put"),
             (value, "expire k 200; set k 2; expire k 5; get k", "put"),
