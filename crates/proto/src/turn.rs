@@ -31,13 +31,21 @@ message! {
         bytes: u32,
         /// Whether the client has passed over no other node for this turn.
         is_first: bool,
+        /// The gateway expects to write only if the key exists, or with `false`, if it is absent.
+        if_exists: Option<bool>,
     }
 }
 
 impl TakeTurn {
     /// Creates the request.
-    pub fn new(get: Get, is_decided: bool, bytes: u32, is_first: bool) -> TakeTurn {
-        TakeTurn { get, is_decided, bytes, is_first }
+    pub fn new(
+        get: Get,
+        is_decided: bool,
+        bytes: u32,
+        is_first: bool,
+        if_exists: Option<bool>,
+    ) -> TakeTurn {
+        TakeTurn { get, is_decided, bytes, is_first, if_exists }
     }
 }
 
@@ -53,6 +61,8 @@ message! {
         /// Whether a majority may lack a part of the read. No reply may use the read then, until
         /// the write or an [`EndTurn`] has succeeded.
         needs_write: bool,
+        /// Whether the turn has passed at once, because the gateway expects no write.
+        has_passed: bool,
     }
 }
 
@@ -63,8 +73,9 @@ impl TakeTurnReply {
         id: TurnId,
         ballot: Option<HybridTime>,
         needs_write: bool,
+        has_passed: bool,
     ) -> TakeTurnReply {
-        TakeTurnReply { get, id, ballot, needs_write }
+        TakeTurnReply { get, id, ballot, needs_write, has_passed }
     }
 }
 

@@ -13,7 +13,7 @@ pub(crate) async fn attempt(key: &Key<'_>, batch: &mut Vec<Job>) -> Result<(), F
     let mut reading = read(key, batch).await?;
     if key.has_regions() && rewrites_string(key, &reading, batch) {
         // A concurrent decided write would undo its lifetime. In a cut, it must go on all the same.
-        reading = Reading::decided(key, added_bytes(batch)).await.unwrap_or(reading);
+        reading = Reading::decided(key, batch).await.unwrap_or(reading);
     }
     let found = reading.found();
     if !check_after_read(batch, key, &reading.read, &found).await {
@@ -30,9 +30,8 @@ pub(crate) async fn attempt(key: &Key<'_>, batch: &mut Vec<Job>) -> Result<(), F
 /// Decided jobs need a ballot. Blind ones take a turn only for the order of a healthy cluster. With
 /// regions they have none, and the plain `SET`s of a string have one by their timestamps.
 async fn read<'a>(key: &'a Key<'a>, batch: &[Job]) -> Result<Reading<'a>, Failure> {
-    let bytes = added_bytes(batch);
     if !batch.iter().all(Job::is_blind) {
-        return Reading::decided(key, bytes).await;
+        return Reading::decided(key, batch).await;
     }
     let all = || batch.iter().flat_map(|job| &job.operations);
     let only_adds = batch.iter().all(|job| job.operations[0].only_adds());
@@ -45,7 +44,7 @@ async fn read<'a>(key: &'a Key<'a>, batch: &[Job]) -> Result<Reading<'a>, Failur
             return Ok(Reading::new(key, read));
         }
     }
-    Reading::blind(key, bytes, only_adds, deletes).await
+    Reading::blind(key, batch, only_adds, deletes).await
 }
 
 /// Whether jobs without a turn would write a string that depends on the one that they have read.
@@ -56,10 +55,4 @@ fn rewrites_string(key: &Key<'_>, reading: &Reading<'_>, batch: &[Job]) -> bool 
     let found = reading.found();
     let (draft, _) = run_first_jobs(&found, key.rules(&found), &operations(batch));
     !draft.is_overwritten && matches!(plan(&draft, None)[..], [Write::Put(..)])
-}
-
-/// The jobs of a batch mostly replace each other's bytes.
-fn added_bytes(batch: &[Job]) -> usize {
-    let of_job = |job: &Job| job.operations.iter().map(Operation::added_bytes).sum();
-    batch.iter().map(of_job).max().unwrap_or(0)
 }

@@ -188,6 +188,16 @@ impl Operation {
         matches!(self, Delete | DeleteFields(_) | Discard | GetDelete)
     }
 
+    /// `Some` if it usually writes only to a key that exists, or with `false`, that is absent.
+    pub(crate) fn writes_if_exists(&self) -> Option<bool> {
+        use Operation::{Delete, DeleteFields, Expire, GetDelete, GetExpire, Set};
+        match self {
+            Set { only, .. } => (only.nx || only.xx).then_some(only.xx),
+            Delete | DeleteFields(_) | Expire(..) | GetDelete | GetExpire(_) => Some(true),
+            _ => None,
+        }
+    }
+
     /// The approximate bytes that it adds; 0 if it only removes or prolongs.
     pub(crate) fn added_bytes(&self) -> usize {
         match self {

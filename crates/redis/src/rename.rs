@@ -73,7 +73,7 @@ impl Keyspace<'_> {
             let old = self.key(from);
             // The turn keeps other writers out until the copy is made, unless that takes too long.
             let mut reading = if old.has_safety {
-                match Reading::decided(&old, 0).await {
+                match Reading::decided(&old, &[]).await {
                     Ok(reading) => reading,
                     Err(Failure::Refused(error)) => {
                         refusal = Some(error);

@@ -7,6 +7,8 @@ use dynkv_client::{Context, Error, Fetched, Turn, TurnRequest};
 
 use crate::draft::Draft;
 use crate::found::Found;
+use crate::job::Job;
+use crate::operation::Operation;
 use crate::plan::{Write, plan};
 use crate::reply::{Reply, TRY_AGAIN};
 use crate::store::{Failure, Key, Written, after_delete, map_context};
@@ -22,9 +24,9 @@ impl<'a> Reading<'a> {
         Reading { key, read }
     }
 
-    /// Waits for a turn with a ballot, for a write that adds about so many `bytes`.
-    pub(crate) async fn decided(key: &'a Key<'a>, bytes: usize) -> Result<Reading<'a>, Failure> {
-        let get = key.get().in_turn(request(true, bytes));
+    /// Waits for a turn with a ballot, for the write of these `jobs`.
+    pub(crate) async fn decided(key: &'a Key<'a>, jobs: &[Job]) -> Result<Reading<'a>, Failure> {
+        let get = key.get().in_turn(request(true, jobs));
         let read = key.read_for_write(get, false, false).await;
         Ok(Reading::new(key, read.map_err(in_turn)?))
     }
@@ -32,11 +34,11 @@ impl<'a> Reading<'a> {
     /// Waits for a turn without a ballot.
     pub(crate) async fn blind(
         key: &'a Key<'a>,
-        bytes: usize,
+        jobs: &[Job],
         only_adds: bool,
         deletes: bool,
     ) -> Result<Reading<'a>, Failure> {
-        let get = key.get().in_turn(request(false, bytes));
+        let get = key.get().in_turn(request(false, jobs));
         let read = key.read_for_write(get, only_adds, deletes).await;
         Ok(Reading::new(key, read.map_err(in_turn)?))
     }
@@ -120,7 +122,7 @@ impl<'a> Reading<'a> {
 
 impl Drop for Reading<'_> {
     fn drop(&mut self) {
-        let Some(turn) = self.read.turn.take() else { return };
+        let Some(turn) = self.read.turn.take_if(|turn| !turn.has_passed) else { return };
         let client = self.key.client.clone();
         let bucket = self.key.bucket.to_owned();
         let name = self.key.name.clone();
@@ -130,8 +132,18 @@ impl Drop for Reading<'_> {
     }
 }
 
-fn request(is_decided: bool, bytes: usize) -> TurnRequest {
-    TurnRequest { is_decided, bytes: bytes.try_into().unwrap_or(u32::MAX) }
+fn request(is_decided: bool, jobs: &[Job]) -> TurnRequest {
+    let added = |job: &Job| job.operations.iter().map(Operation::added_bytes).sum::<usize>();
+    // The jobs of a batch mostly replace each other's bytes.
+    let bytes = jobs.iter().map(added).max().unwrap_or(0).try_into().unwrap_or(u32::MAX);
+    TurnRequest { is_decided, bytes, if_exists: writes_if_exists(jobs) }
+}
+
+/// A wrong guess costs a refusal. So jobs that were refused make none.
+fn writes_if_exists(jobs: &[Job]) -> Option<bool> {
+    let mut guesses = jobs.iter().flat_map(|job| &job.operations).map(Operation::writes_if_exists);
+    let first = guesses.next()?;
+    first.filter(|_| guesses.all(|it| it == first) && jobs.iter().all(|it| it.refusal.is_none()))
 }
 
 /// The client repeats no request of a turn, so each refusal that may pass needs a new turn.

@@ -12,6 +12,8 @@ pub struct TurnRequest {
     pub is_decided: bool,
     /// The approximate bytes that its write adds.
     pub bytes: u32,
+    /// A write is expected only if the key exists, or with `false`, if it is absent.
+    pub if_exists: Option<bool>,
 }
 
 /// The right to write a key next, after a read of it.
@@ -25,4 +27,6 @@ pub struct Turn {
     pub ballot: Option<HybridTime>,
     /// Whether no reply may use the read until the write or `end_turn` has succeeded.
     pub needs_write: bool,
+    /// Whether it needs no `end_turn`, and its write would be refused.
+    pub has_passed: bool,
 }

@@ -285,9 +285,10 @@ impl Get {
             let body = purpose.map(ReadPurpose::to_body).unwrap_or_default();
             let frame = match (touch, wanted_turn) {
                 (None, None) => Frame::new(&message, body),
-                (None, Some(TurnRequest { is_decided, bytes })) => {
+                (None, Some(TurnRequest { is_decided, bytes, if_exists })) => {
                     let is_first = attempts.count() == 0 && !inner.has_banned_a_home(partition);
-                    Frame::new(&TakeTurn::new(message.clone(), is_decided, bytes, is_first), body)
+                    let get = message.clone();
+                    Frame::new(&TakeTurn::new(get, is_decided, bytes, is_first, if_exists), body)
                 }
                 (Some(lifetime), _) => {
                     Frame::new(&Touch { get: message.clone(), lifetime, w, deadline_ms }, body)

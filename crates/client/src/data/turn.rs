@@ -38,9 +38,10 @@ impl Inner {
 }
 
 fn read(frame: &Frame, asked_at: Instant) -> Result<Answer<Fetched>, AttemptError> {
-    let TakeTurnReply { get, id, ballot, needs_write, .. } = read_reply(frame)?;
+    let TakeTurnReply { get, id, ballot, needs_write, has_passed, .. } = read_reply(frame)?;
     let mut answer = fetched(get, frame.body.clone())?;
-    answer.value.turn = Some(Box::new(Turn { id, node: id.leader, asked_at, ballot, needs_write }));
+    let turn = Turn { id, node: id.leader, asked_at, ballot, needs_write, has_passed };
+    answer.value.turn = Some(Box::new(turn));
     Ok(answer)
 }
 

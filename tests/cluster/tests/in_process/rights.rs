@@ -114,7 +114,9 @@ fn request(kind: u16) -> Frame {
             w: None,
             deadline_ms: None,
         }),
-        kinds::TAKE_TURN => frame(dynkv_proto::TakeTurn::new(get(BUCKET, "turn"), true, 0, true)),
+        kinds::TAKE_TURN => {
+            frame(dynkv_proto::TakeTurn::new(get(BUCKET, "turn"), true, 0, true, None))
+        }
         kinds::END_TURN => frame(dynkv_proto::EndTurn { get: get(BUCKET, "turn") }),
         _ => Frame { kind, header: Bytes::from_static(b"\xff"), body: Bytes::new() },
     }

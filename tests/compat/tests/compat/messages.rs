@@ -566,8 +566,9 @@ fn messages_keep_their_numbers_and_bytes() {
     scope.turn = Some(turn);
     part(&mut pins, "Scope with a turn", scope);
     let source = &mut Source::default();
-    message(&mut pins, "TakeTurn", TakeTurn::new(Sample::sample(source), true, 3, false));
-    let reply = TakeTurnReply::new(Sample::sample(source), turn, Some(ballot.0), true);
+    let take = TakeTurn::new(Sample::sample(source), true, 3, false, Some(true));
+    message(&mut pins, "TakeTurn", take);
+    let reply = TakeTurnReply::new(Sample::sample(source), turn, Some(ballot.0), true, false);
     message(&mut pins, "TakeTurnReply", reply);
     message(&mut pins, "EndTurn", EndTurn { get: Sample::sample(source) });
     message(&mut pins, "EndTurnReply", EndTurnReply { view: Digest(1) });

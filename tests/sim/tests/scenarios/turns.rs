@@ -49,7 +49,7 @@ impl Cluster {
 }
 
 async fn try_turn(client: &Client, is_decided: bool) -> Result<Fetched, Error> {
-    client.get(BUCKET, KEY).in_turn(TurnRequest { is_decided, bytes: 1 }).await
+    client.get(BUCKET, KEY).in_turn(TurnRequest { is_decided, bytes: 1, if_exists: None }).await
 }
 
 async fn decided(client: &Client) -> Fetched {
@@ -107,6 +107,25 @@ fn gateway_that_dies_costs_only_its_turn() {
 }
 
 #[test]
+fn turn_that_expects_no_write_passes_at_once() {
+    for is_decided in [true, false] {
+        simulate(async {
+            let Cluster { world: _world, one, other, .. } = start(1).await;
+            let request = TurnRequest { is_decided, bytes: 1, if_exists: Some(true) };
+            let read = one.get(BUCKET, KEY).in_turn(request).await.unwrap();
+            assert!(turn(&read).unwrap().has_passed);
+            assert_eq!(increment(&one, &read).await.unwrap_err().outcome(), Outcome::NotDone);
+            let begun = Instant::now();
+            let next = decided(&other).await;
+            assert!(begun.elapsed() < SECOND / 20, "{:?}", begun.elapsed());
+            assert_eq!(increment(&other, &next).await, Ok(1));
+            let read = one.get(BUCKET, KEY).in_turn(request).await.unwrap();
+            assert_eq!(increment(&one, &read).await, Ok(2));
+        });
+    }
+}
+
+#[test]
 fn slow_gateway_without_a_rival_keeps_its_turn() {
     simulate(async {
         let Cluster { world: _world, one, .. } = start(1).await;
@@ -155,7 +174,8 @@ fn reply_without_a_write_first_stores_its_read() {
             world.start(*home);
         }
         sleep(20 * SECOND).await;
-        let read = decided(&one).await;
+        let lock = TurnRequest { is_decided: true, bytes: 1, if_exists: Some(false) };
+        let read = one.get(BUCKET, KEY).in_turn(lock).await.unwrap();
         let turn = turn(&read).unwrap();
         assert!(turn.needs_write && !read.is_absent(), "{read:?}");
         one.end_turn(BUCKET, KEY.into(), turn, SECOND).await.unwrap();

@@ -52,6 +52,7 @@ pub(crate) async fn give(core: &Core, mut context: Context, request: TakeTurn, m
     context.note_coordination(me);
     let id = TurnId { leader: me, number: core.env.random() };
     match read(core, &mut context, &request, id, &mut answer).await {
+        Ok(Begun { reply, body, .. }) if reply.has_passed => answer.done(&reply, body),
         Ok(Begun { turn, lasts, reply, body }) => {
             let lock = answer.take_lock();
             let open = context.queues.turns.open(context.position, id.number, turn, lock, lasts);
@@ -148,13 +149,16 @@ async fn read(
         let (mut get, body) = shown(&merged.state, context.position, now_ms, None, view);
         get.homes = context.homes_read;
         get.replicas = context.properties.r.min(context.quorum_max()).max(get.homes);
+        let expects_no_write = request.if_exists == Some(turn.is_absent) && !turn.needs_write;
+        let lasts = if expects_no_write { Duration::ZERO } else { lasts };
         // Other leaders wait for the write, unless one has overtaken it already.
         let is_kept = |ballot| core.replica.promises.expect(context.position, ballot, lasts);
         if !ballot.is_none_or(is_kept) || !store(core, context, &write, merged).await? {
             continue;
         }
         turn.bases = std::mem::take(&mut context.bases);
-        let reply = TakeTurnReply::new(get, id, ballot.map(|it| it.0), turn.needs_write);
+        let time = ballot.map(|ballot| ballot.0);
+        let reply = TakeTurnReply::new(get, id, time, turn.needs_write, expects_no_write);
         return Ok(Begun { turn, lasts, reply, body });
     }
 }
