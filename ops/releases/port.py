@@ -5,7 +5,6 @@ import ssl
 from collections import deque
 from io import BufferedIOBase
 
-from buckets import Bucket
 from cluster import WAIT_S, Cluster
 
 Reply = str | list["Reply"] | None
@@ -114,7 +113,10 @@ class Hashes(Strings):
         return self.port.run(f"HSET {key} field {value}")
 
 
-def of_redis(cluster: Cluster, gateways: list[str]) -> list[Bucket]:
-    """The ways in which a Redis client uses these gateways. A repeated command does no harm."""
-    port = Port(cluster, gateways)
-    return [Strings(port), Hashes(port)]
+def refuses_hashes(port: Port) -> bool:
+    """Whether this gateway is told that it is too old to change a hash."""
+    try:
+        Hashes(port).put("refused", "value")
+    except RuntimeError as error:
+        return "upgrade this gateway" in str(error)
+    return False

@@ -19,7 +19,7 @@ from buckets import LIVES, Bucket, import_client, of_dyn, of_python
 from cluster import NODES, RELEASE, REPLICAS, Cluster, build, expect, released_sources, wait
 from features import read_kept, use_features
 from nodes import ROOT
-from port import of_redis
+from port import Hashes, Port, Strings, refuses_hashes
 
 # The writes of each client before the next step.
 WRITES_PER_STEP = 20
@@ -88,16 +88,17 @@ def start_clients(cluster: Cluster, new: Path) -> list[Writer]:
     """Starts a separate gateway of each version. Returns the writers for all ways to the nodes."""
     old_python = import_client("old_dynkv", released_sources())
     new_python = import_client("new_dynkv", ROOT)
+    port = Port(cluster, cluster.names)
     writers = [
         Writer("old-dyn", of_dyn(cluster, cluster.dyn)),
         Writer("new-dyn", of_dyn(cluster, new)),
         Writer("old-python", of_python(cluster, old_python, cluster.names)),
         Writer("new-python", of_python(cluster, new_python, cluster.names)),
-        Writer("redis", of_redis(cluster, cluster.names)),
+        Writer("redis", [Strings(port), Hashes(port)]),
     ]
     for name, dyn in ("old-gateway", cluster.dyn), ("new-gateway", new):
         cluster.start_gateway(name, dyn)
-        buckets = of_redis(cluster, [name])
+        buckets: list[Bucket] = [Strings(Port(cluster, [name]))]
         for package in old_python, new_python:
             buckets += of_python(cluster, package, [name])
         writers.append(Writer(name, buckets))
@@ -123,7 +124,8 @@ def compare_kept(cluster: Cluster, kept: dict[str, object]) -> None:
 
 def up_and_back(cluster: Cluster, new: Path) -> None:
     """Upgrades all nodes, goes back, upgrades again with the new level, and compares all data."""
-    writers = start_clients(cluster, new)
+    balancer = Port(cluster, ["old-gateway", "new-gateway"])
+    writers = [*start_clients(cluster, new), Writer("hashes", [Hashes(balancer)])]
     with load(writers) as step:
         restart_all(cluster, new, "this checkout", step)
         use_features(cluster, new)
@@ -133,8 +135,12 @@ def up_and_back(cluster: Cluster, new: Path) -> None:
         restart_all(cluster, cluster.dyn, RELEASE, step)
         compare_kept(cluster, kept)
         restart_all(cluster, new, "this checkout again", step)
+        balancer.turns.remove("old-gateway")
+        step()
         cluster.run("cluster enable safety", new)
+        cluster.run("bucket set other local_decisions=true", new)
         restart_all(cluster, new, "with the feature safety", step)
+    expect("the refusal of the old gateway", refuses_hashes(Port(cluster, ["old-gateway"])), True)
     compare_kept(cluster, kept)
     for writer in writers:
         for key in writer.expected:
