@@ -444,6 +444,18 @@ if IS_FULL:
                 self.outlast(self.halted("pause", status["nodes"][-1]["node"]))
                 self.refuse(self.until_healed("cut east west"))
 
+    class LocalDecisions(OfDev):
+        def clients(self):
+            return [Client(partial(self.dev.connect, "east")) for _ in range(3)]
+
+        def test_one_region_stays_exact_in_a_cut(self):
+            self.start(Dev(type(self), "--regions east,west", real_limits=True))
+            self.dev.run("bucket set redis local_decisions=true")
+            status = json.loads(self.dev.run("dev status --json --dir dev"))
+            with self.judging(self.clients):
+                self.outlast(self.halted("pause", status["nodes"][0]["node"]))
+                self.outlast(self.until_healed("cut east west"))
+
 
 class Healthy(unittest.TestCase):
     @classmethod
