@@ -4,7 +4,7 @@ use dynkv_client::proto::{Conflict, Level};
 use dynkv_client::{Client, ClusterView};
 use tokio::time::{Instant, timeout_at};
 
-use crate::reply::{Reply, TRY_AGAIN, error};
+use crate::reply::{Reply, TRY_AGAIN, unsupported};
 
 /// Whether all nodes give turns, and give a key a life if its write asks for one. Until then, the
 /// port follows [other rules](crate::before_safety).
@@ -36,5 +36,5 @@ fn suits(view: &ClusterView, bucket: &str) -> Result<(), Reply> {
     } else {
         return Ok(());
     };
-    Err(error(format!("bucket '{bucket}' {problem}")))
+    Err(unsupported(format!("bucket '{bucket}' {problem}")))
 }

@@ -5,10 +5,13 @@ use dynkv_client::proto::{Lifetime, TTL_MS_MAX};
 
 use crate::glob::PATTERN_BYTES_MAX;
 use crate::operation::{Life, NO_INTEGER, Only, Operation, Read, integer};
-use crate::reply::{OK, Reply, bulk, error, quoted};
+use crate::reply::{OK, Reply, beyond_limit, bulk, error, quoted, unsupported};
 
 /// `SELECT` takes the numbers below this one.
 const DATABASES: i64 = 16;
+
+/// Libraries try these commands when they connect, and go on after `ERR`.
+const PROBES: [&str; 6] = ["client", "cluster", "command", "config", "readonly", "sentinel"];
 
 const INFO: &str = concat!(
     "# Server\r\nredis_version:7.0.0\r\nredis_mode:standalone\r\ndynkv_version:",
@@ -118,7 +121,7 @@ fn syntax(name: &str) -> Option<(usize, usize, Parser)> {
         "setnx" => (2, 2, set_if_absent),
         "msetnx" => (2, ANY, |name, it| match pairs(name, it)?.len() {
             1 => set_if_absent(name, it),
-            _ => Err(error("MSETNX takes one key, because no write is atomic across keys")),
+            _ => Err(unsupported("MSETNX takes one key, because no write is atomic across keys")),
         }),
         "strlen" => (1, 1, |_, it| {
             each(it, Read(R::Get), |all| match &all[..] {
@@ -280,14 +283,15 @@ fn life(name: &str, unit: &str, time: &Bytes, least: i64) -> Result<Life, Reply>
         "pxat" => (1, Life::Until),
         _ => return Err(wrong_syntax()),
     };
-    let invalid = |why| Err(error(format!("invalid expire time in '{name}' command{why}")));
+    let invalid = || format!("invalid expire time in '{name}' command");
+    let too_late = |limit| Err(beyond_limit(format!("{}: the limit is {limit}", invalid())));
     match number(time)?.checked_mul(factor).filter(|ms| *ms >= least).map(kind) {
-        None => invalid(""),
-        Some(Life::For(ms)) if ms > TTL_MS_MAX as i64 => invalid(": the limit is 100 years"),
+        None => Err(error(invalid())),
+        Some(Life::For(ms)) if ms > TTL_MS_MAX as i64 => too_late("100 years"),
         Some(Life::Until(ms))
             if ms > TTL_MS_MAX as i64 && Lifetime::UntilMs(ms as u64).check().is_err() =>
         {
-            invalid(": the limit is the year 9999")
+            too_late("the year 9999")
         }
         Some(life) => Ok(life),
     }
@@ -308,10 +312,11 @@ fn scan(name: &str, arguments: &[Bytes]) -> Result<Scan, Reply> {
 }
 
 fn pattern(word: &Bytes) -> Result<Bytes, Reply> {
-    match word.len() <= PATTERN_BYTES_MAX {
-        true => Ok(word.clone()),
-        false => Err(error(format!("a pattern can have {PATTERN_BYTES_MAX} bytes: shorten it"))),
+    if word.len() > PATTERN_BYTES_MAX {
+        let text = format!("a pattern can have {PATTERN_BYTES_MAX} bytes: shorten it");
+        return Err(beyond_limit(text));
     }
+    Ok(word.clone())
 }
 
 fn hello(_: &str, arguments: &[Bytes]) -> Parsed {
@@ -363,8 +368,9 @@ fn wrong_count(name: &str) -> Reply {
 }
 
 fn unknown(name: &[u8]) -> Reply {
-    // phpredis turns `ERR` into `false`, and Laravel's rate limiter then lets every request pass.
-    let code = if name.eq_ignore_ascii_case(b"eval") { "UNSUPPORTED" } else { "ERR" };
     let why = "dynkv has only commands for sessions and caches (see docs/redis.md)";
-    Reply::Error(code, format!("unknown command {}: {why}", quoted(name)))
+    let text = format!("unknown command {}: {why}", quoted(name));
+    let first = name.split(|byte| *byte == b' ').next().unwrap_or_default();
+    let is_probe = PROBES.iter().any(|probe| first.eq_ignore_ascii_case(probe.as_bytes()));
+    if is_probe { error(text) } else { unsupported(text) }
 }

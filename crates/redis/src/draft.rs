@@ -11,7 +11,7 @@ use crate::before_safety::guards::{Guards, check_shortening};
 use crate::found::Found;
 use crate::glob::Matcher;
 use crate::operation::{Data, Fields, Life, NEVER, NO_INTEGER, Operation, Read, Value, integer};
-use crate::reply::{OK, REPLY_BYTES_MAX, Reply, bulk, error, too_long};
+use crate::reply::{OK, REPLY_BYTES_MAX, Reply, beyond_limit, bulk, error, too_long};
 
 /// A value ignores a shortening of one part in so many of its life, up to [`SLACK_MS`]. The time of
 /// a cluster is not exact, and renewing a lifetime must not write the value again.
@@ -344,12 +344,13 @@ impl<'a> Draft<'a> {
         let old = self.fields()?;
         let added = new.keys().filter(|name| !old.contains_key(*name)).count();
         if !new.keys().all(is_field_name) {
-            return Err(error(format!(
+            return Err(beyond_limit(format!(
                 "the name of a field must be UTF-8 of 1 to {FIELD_BYTES_MAX} bytes"
             )));
         }
         if added > 0 && old.len() + added > ELEMENTS_MAX {
-            return Err(error(format!("a hash can have {ELEMENTS_MAX} fields: use several keys")));
+            let text = format!("a hash can have {ELEMENTS_MAX} fields: use several keys");
+            return Err(beyond_limit(text));
         }
         self.check_bytes(new.values().map(Bytes::len).sum())?;
         if let Data::Map(fields) = &mut self.data {
@@ -400,8 +401,9 @@ impl<'a> Draft<'a> {
     fn check_bytes(&self, bytes: usize) -> Result<(), Reply> {
         match self.rules.value_bytes_max {
             limit if bytes <= limit => Ok(()),
-            limit => Err(error(format!(
-                "the value has {bytes} bytes, and the bucket allows {limit}: store less, or raise its value_bytes_max"
+            limit => Err(beyond_limit(format!(
+                "the value has {bytes} bytes, and the bucket allows {limit}: \
+                store less, or raise its value_bytes_max"
             ))),
         }
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::reply::{Reply, error};
+use crate::reply::{Reply, beyond_limit};
 
 pub(crate) const PATTERN_BYTES_MAX: usize = 512;
 
@@ -24,7 +24,7 @@ impl Matcher {
         let mut found = Vec::new();
         for text in texts {
             if self.steps > STEPS_MAX {
-                return Err(error("matching the pattern takes too long: simplify it"));
+                return Err(beyond_limit("matching the pattern takes too long: simplify it"));
             }
             found.extend(matches(pattern, &text, &mut self.steps).then_some(text));
         }

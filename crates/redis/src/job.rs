@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::draft::Draft;
 use crate::found::Found;
 use crate::operation::{Copied, Operation};
-use crate::reply::{Reply, TRY_AGAIN, bulk, error};
+use crate::reply::{Reply, TRY_AGAIN, bulk, unsupported};
 use crate::store::{Key, Written};
 
 /// Operations of one connection that take effect together.
@@ -146,7 +146,7 @@ pub(crate) async fn check_after_read(
 ) -> bool {
     refuse(batch, |job| {
         if job.peer.has_left() {
-            Err(error("the client has closed its side: keep it open until the reply"))
+            Err(unsupported("the client has closed its side: keep it open until the reply"))
         } else if Instant::now() < key.deadline {
             Ok(())
         } else {

@@ -16,7 +16,7 @@ use crate::before_safety;
 use crate::buckets::has_safety;
 use crate::job::{Done, Job, refuse};
 use crate::operation::Operation;
-use crate::reply::{Reply, UNKNOWN};
+use crate::reply::{LIMIT, Reply, UNKNOWN, UNSUPPORTED};
 use crate::store::{Failure, Key, time_left};
 
 /// The jobs that share a write.
@@ -118,7 +118,9 @@ impl Queues {
                 Err(Failure::Refused(_)) => refusals += 1,
                 Err(Failure::Invalid(_)) if refusals < INVALID_MAX => refusals += 1,
                 Err(Failure::Invalid(error) | Failure::Other(error)) => {
-                    if batch.len() > 1 && matches!(error.code(), Some("ERR" | "OOM")) {
+                    let may_be_of_one =
+                        matches!(error.code(), Some("ERR" | "OOM" | LIMIT | UNSUPPORTED));
+                    if batch.len() > 1 && may_be_of_one {
                         alone = batch.len();
                     } else {
                         refuse(&mut batch, |_| Err(error.clone()));

@@ -34,13 +34,29 @@ pub(crate) const TRY_AGAIN: &str = "TRYAGAIN";
 /// The command may have been carried out, wholly or in part.
 pub(crate) const UNKNOWN: &str = "UNKNOWN";
 
-/// Nothing was changed, and repeating the command does not help.
+/// Redis would carry the command out, but the port has no such command, or none for this bucket.
+pub(crate) const UNSUPPORTED: &str = "UNSUPPORTED";
+
+/// Redis would carry the command out, but it exceeds a limit of dynkv.
+pub(crate) const LIMIT: &str = "LIMIT";
+
+/// An error that Redis gives, too. phpredis turns its first word into `false`, which programs
+/// overlook. So the refusals of dynkv have other words.
 pub(crate) fn error(text: impl Display) -> Reply {
     Reply::Error("ERR", text.to_string())
 }
 
+pub(crate) fn unsupported(text: impl Display) -> Reply {
+    Reply::Error(UNSUPPORTED, text.to_string())
+}
+
+pub(crate) fn beyond_limit(text: impl Display) -> Reply {
+    Reply::Error(LIMIT, text.to_string())
+}
+
 pub(crate) fn too_long() -> Reply {
-    error(format!("the reply exceeds {} MiB: ask for less at a time", REPLY_BYTES_MAX >> 20))
+    let mib = REPLY_BYTES_MAX >> 20;
+    beyond_limit(format!("the reply exceeds {mib} MiB: ask for less at a time"))
 }
 
 pub(crate) fn bulk(bytes: impl Into<Bytes>) -> Reply {

@@ -13,7 +13,7 @@ use crate::command::{Keyed, Scan};
 use crate::glob;
 use crate::keyspace::Keyspace;
 use crate::operation::{Operation, Read};
-use crate::reply::{OK, Reply, TRY_AGAIN, UNKNOWN, WORD_BYTES, bulk, error};
+use crate::reply::{OK, Reply, TRY_AGAIN, UNKNOWN, WORD_BYTES, beyond_limit, bulk};
 use crate::store::time_left;
 
 /// The bounds for the `COUNT` of `SCAN`. Each page asks all nodes, so small ones are wasteful.
@@ -66,7 +66,7 @@ impl Cursors {
     fn last_key(&self, cursor: u64, bucket: &str) -> Result<Bytes, Reply> {
         let place = self.places.get(&cursor).filter(|(of, _)| of == bucket);
         let text = "invalid cursor: it is too old, or from another gateway. Begin again with 0";
-        place.map(|(_, key)| key.clone()).ok_or_else(|| error(text))
+        place.map(|(_, key)| key.clone()).ok_or_else(|| beyond_limit(text))
     }
 }
 
@@ -154,7 +154,7 @@ impl Keyspace<'_> {
                 return Ok(Reply::Array(all));
             }
             time_left(self.allowance.deadline)
-                .map_err(|_| error("KEYS takes too long: use SCAN"))?;
+                .map_err(|_| beyond_limit("KEYS takes too long: use SCAN"))?;
         }
     }
 

@@ -20,7 +20,7 @@ use crate::health::Health;
 use crate::keyspace::{Allowance, OWN_BYTES};
 use crate::overlap::{Answered, Claim, OPERATIONS_MAX, OWN_REPLY_BYTES, Running};
 use crate::queues::Queues;
-use crate::reply::{OK, Reply, TRY_AGAIN, WORD_BYTES, bulk, error};
+use crate::reply::{OK, Reply, TRY_AGAIN, WORD_BYTES, beyond_limit, bulk, error, unsupported};
 use crate::request::{Reader, Request, weight_of};
 use crate::scan::Cursors;
 use crate::scope::{Batch, Scope};
@@ -222,7 +222,7 @@ impl Session {
             Ok(now @ (Command::Multi | Command::Exec | Command::Discard | Command::Quit)) => {
                 return now;
             }
-            Ok(Command::Auth(_) | Command::Hello { .. }) => error("a MULTI cannot log in"),
+            Ok(Command::Auth(_) | Command::Hello { .. }) => unsupported("a MULTI cannot log in"),
             Ok(_) if multi.weight + weight > REQUEST_BYTES_MAX => too_large(),
             Ok(command) => {
                 // These must not come between the commands of a key, which share one write.
@@ -458,14 +458,14 @@ fn is_any(word: &[u8], names: [&str; 2]) -> bool {
 
 fn too_large() -> Reply {
     let mib = REQUEST_BYTES_MAX >> 20;
-    error(format!("a command or a MULTI can have {mib} MiB: send less at a time"))
+    beyond_limit(format!("a command or a MULTI can have {mib} MiB: send less at a time"))
 }
 
 fn bucket_of(user: &str, database: i64) -> Result<String, Reply> {
     let bucket = if database == 0 { user.into() } else { format!("{user}-{database}") };
     // The message leaves out the name, which may be a token in the wrong place.
     let text = "the user is not the name of a bucket: write rediss://BUCKET:TOKEN@HOST:PORT";
-    check_bucket_name(&bucket).map(|()| bucket).map_err(|_| error(text))
+    check_bucket_name(&bucket).map(|()| bucket).map_err(|_| Reply::Error("WRONGPASS", text.into()))
 }
 
 fn greeting(is_resp3: bool) -> Reply {

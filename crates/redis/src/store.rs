@@ -15,7 +15,7 @@ use crate::draft::{Edit, Rules};
 use crate::found::{Found, is_from_port, new_put_id};
 use crate::operation::{NEVER, Value};
 use crate::plan::{Change, Rank};
-use crate::reply::{Reply, TRY_AGAIN, UNKNOWN};
+use crate::reply::{LIMIT, Reply, TRY_AGAIN, UNKNOWN, UNSUPPORTED};
 
 /// No step of a command begins with less time, because its outcome would likely be unknown.
 const STEP_TIME_MIN: Duration = Duration::from_millis(500);
@@ -40,7 +40,9 @@ impl From<Error> for Reply {
             _ if error.outcome() == Outcome::Unknown => UNKNOWN,
             Some(Forbidden) => "NOPERM",
             Some(Quota) => "OOM",
-            Some(Invalid | TooLarge | MapFull | Overflow | UnknownKind) => "ERR",
+            Some(Overflow) => "ERR",
+            Some(TooLarge | MapFull) => LIMIT,
+            Some(Invalid | UnknownKind) => UNSUPPORTED,
             _ => TRY_AGAIN,
         };
         Reply::Error(code, error.to_string())

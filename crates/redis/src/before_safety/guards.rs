@@ -8,7 +8,7 @@ use dynkv_client::proto::COUNTER_FIELD;
 
 use crate::draft::{Draft, Edit, SLACK_MS};
 use crate::operation::{Life, NEVER, Operation, Read, integer};
-use crate::reply::{Reply, error};
+use crate::reply::{Reply, unsupported};
 
 /// Without `one_life`, a map ignores a shortening of up to [`SLACK_MS`], because rate limiters
 /// round their times. For a named moment, it also ignores one part in so many of its remaining
@@ -17,7 +17,7 @@ use crate::reply::{Reply, error};
 const MOMENT_SLACK_PARTS: u64 = 20;
 
 pub(super) fn not_shortened() -> Reply {
-    error(
+    unsupported(
         "the life of a hash or counter cannot be shortened in this cluster: \
         run `dyn cluster enable safety`",
     )
