@@ -8,7 +8,7 @@ use crate::operation::{Life, NO_INTEGER, Only, Operation, Read, integer};
 use crate::reply::{OK, Reply, beyond_limit, bulk, error, quoted, unsupported};
 
 /// `SELECT` takes the numbers below this one.
-const DATABASES: i64 = 16;
+pub(crate) const DATABASES: i64 = 16;
 
 /// Libraries try these commands when they connect, and go on after `ERR`.
 const PROBES: [&str; 6] = ["client", "cluster", "command", "config", "readonly", "sentinel"];
@@ -26,6 +26,8 @@ pub(crate) enum Command {
     Ping(Reply),
     Time,
     Keyed(Keyed),
+    /// It becomes an `Answer` or a `Keyed` when it has arrived.
+    Scripting(Scripting),
     Rename(Bytes, Bytes),
     Scan(Scan),
     Keys(Bytes),
@@ -51,6 +53,17 @@ pub(crate) struct Keyed {
 
 /// Makes the reply to a command from those to its operations, of which none is an error.
 pub(crate) type Join = fn(Vec<Reply>) -> Reply;
+
+pub(crate) enum Scripting {
+    Run { source: Source, keys: Vec<Bytes>, arguments: Vec<Bytes> },
+    Load(Bytes),
+    Exists(Vec<Bytes>),
+}
+
+pub(crate) enum Source {
+    Text(Bytes),
+    Hash(Bytes),
+}
 
 pub(crate) struct Scan {
     pub(crate) cursor: u64,
@@ -87,6 +100,11 @@ impl Command {
             Command::Keyed(keyed) => keyed.writes(),
             other => matches!(other, Command::Rename(..) | Command::Flush),
         }
+    }
+
+    pub(crate) fn is_script(&self) -> bool {
+        let Command::Keyed(keyed) = self else { return false };
+        matches!(keyed.operations[..], [(_, Operation::Script(_))])
     }
 }
 
@@ -175,6 +193,15 @@ fn syntax(name: &str) -> Option<(usize, usize, Parser)> {
         "hvals" => (1, 1, |_, it| read(it, R::Values)),
         "hincrby" => (3, 3, |_, it| one(it, IncrementField(it[1].clone(), number(&it[2])?))),
         "hscan" => (2, ANY, |name, it| read(it, R::Matching(scan(name, &it[1..])?.pattern))),
+
+        "eval" => (2, ANY, |_, it| eval(Source::Text(it[0].clone()), &it[1..])),
+        "evalsha" => (2, ANY, |_, it| eval(Source::Hash(it[0].clone()), &it[1..])),
+        "script" => (1, ANY, |_, it| match (&*lower(&it[0]), &it[1..]) {
+            ("load", [text]) => Ok(Command::Scripting(Scripting::Load(text.clone()))),
+            ("exists", [_, ..]) => Ok(Command::Scripting(Scripting::Exists(it[1..].to_vec()))),
+            (name @ ("load" | "exists"), _) => Err(wrong_count(&format!("script|{name}"))),
+            (name, _) => Err(unknown(format!("script {name}").as_bytes())),
+        }),
 
         "multi" => (0, 0, |_, _| Ok(Command::Multi)),
         "exec" => (0, 0, |_, _| Ok(Command::Exec)),
@@ -295,6 +322,20 @@ fn life(name: &str, unit: &str, time: &Bytes, least: i64) -> Result<Life, Reply>
         }
         Some(life) => Ok(life),
     }
+}
+
+/// `words` are the number of keys, the keys, and the arguments.
+fn eval(source: Source, words: &[Bytes]) -> Parsed {
+    let count = usize::try_from(number(&words[0])?);
+    let count = count.map_err(|_| error("Number of keys can't be negative"))?;
+    let Some((keys, arguments)) = words[1..].split_at_checked(count) else {
+        return Err(error("Number of keys can't be greater than number of args"));
+    };
+    Ok(Command::Scripting(Scripting::Run {
+        source,
+        keys: keys.into(),
+        arguments: arguments.into(),
+    }))
 }
 
 fn scan(name: &str, arguments: &[Bytes]) -> Result<Scan, Reply> {

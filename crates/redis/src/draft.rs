@@ -3,6 +3,7 @@
 //! Invariant: an operation that fails leaves the data and the expiry as they were.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dynkv_client::proto::{COUNTER_FIELD, ELEMENTS_MAX, FIELD_BYTES_MAX, Lifetime, PutId};
@@ -10,8 +11,11 @@ use dynkv_client::proto::{COUNTER_FIELD, ELEMENTS_MAX, FIELD_BYTES_MAX, Lifetime
 use crate::before_safety::guards::{Guards, check_shortening};
 use crate::found::Found;
 use crate::glob::Matcher;
-use crate::operation::{Data, Fields, Life, NEVER, NO_INTEGER, Operation, Read, Value, integer};
-use crate::reply::{OK, REPLY_BYTES_MAX, Reply, beyond_limit, bulk, error, too_long};
+use crate::operation::{
+    Data, Fields, Life, NEVER, NO_INTEGER, Operation, Read, Script, Value, integer,
+};
+use crate::reply::{OK, REPLY_BYTES_MAX, Reply, beyond_limit, bulk, error, too_long, unsupported};
+use crate::script::{self, Host};
 
 /// A value ignores a shortening of one part in so many of its life, up to [`SLACK_MS`]. The time of
 /// a cluster is not exact, and renewing a lifetime must not write the value again.
@@ -40,6 +44,7 @@ pub(crate) enum Edit {
 }
 
 /// A key with the changes that are still to be written.
+#[derive(Clone)]
 pub(crate) struct Draft<'a> {
     pub(crate) found: &'a Found,
     pub(crate) rules: Rules,
@@ -62,6 +67,8 @@ pub(crate) struct Draft<'a> {
     /// Whether each `EXPIRE` with an effect had `GT`.
     pub(crate) only_prolongs: bool,
     pub(crate) guards: Guards,
+    /// The processor time of all its scripts.
+    pub(crate) scripts_took: Duration,
     matcher: Matcher,
 }
 
@@ -81,6 +88,7 @@ impl<'a> Draft<'a> {
             first_lifetime: None,
             only_prolongs: true,
             guards: Guards::default(),
+            scripts_took: Duration::ZERO,
             matcher: Matcher::default(),
         }
     }
@@ -162,6 +170,7 @@ impl<'a> Draft<'a> {
             Operation::IncrementField(name, amount) => {
                 self.add(name, *amount, "hash value is not an integer")?
             }
+            Operation::Script(script) => self.run_script(script)?,
             Operation::Become { data, life, is_default, .. } => {
                 self.check_bytes(data.bytes())?;
                 self.guard_copy();
@@ -181,6 +190,18 @@ impl<'a> Draft<'a> {
             }
             Operation::TakeBack(_) => false.into(),
         })
+    }
+
+    fn run_script(&mut self, script: &Script) -> Result<Reply, Reply> {
+        if !self.rules.has_safety {
+            return Err(unsupported("scripts need a feature: run `dyn cluster enable safety`"));
+        }
+        let mut trial = self.clone();
+        let run = &mut |operation| trial.run(&[operation]).remove(0);
+        let host = Host { run, now_ms: self.found.now_ms };
+        let reply = script::run(script, host, &mut self.scripts_took)?;
+        *self = Draft { scripts_took: self.scripts_took, ..trial };
+        Ok(reply)
     }
 
     /// A counter in place of a string that was read would take two writes.

@@ -10,7 +10,7 @@ pub(crate) const PATTERN_BYTES_MAX: usize = 512;
 const STEPS_MAX: usize = 10_000_000;
 
 /// Matches the keys of one page, or the fields of one hash.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Matcher {
     steps: usize,
 }

@@ -19,6 +19,7 @@ mod reply;
 mod request;
 mod scan;
 mod scope;
+mod script;
 mod session;
 mod sharing;
 mod store;
@@ -26,4 +27,4 @@ mod turn;
 
 #[doc(hidden)]
 pub use request::read_in_pieces;
-pub use session::Redis;
+pub use session::{Redis, buckets_of};

@@ -88,6 +88,7 @@ pub(crate) enum Operation {
     SetFields(Vec<(Bytes, Bytes)>),
     DeleteFields(Vec<Bytes>),
     IncrementField(Bytes, i64),
+    Script(Box<Script>),
     /// The first half of `RENAME`. It shares its write with no other operation.
     Become {
         data: Data,
@@ -103,6 +104,15 @@ pub(crate) enum Operation {
     },
     /// Removes the fields of the copy with these `writes`. Its reply is 0 if the key has changed.
     TakeBack(u128),
+}
+
+/// One call of a script.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Script {
+    pub(crate) bytecode: Bytes,
+    /// It may use only the first one.
+    pub(crate) keys: Vec<Bytes>,
+    pub(crate) arguments: Vec<Bytes>,
 }
 
 /// The key that a `RENAME` copies.
@@ -204,6 +214,7 @@ impl Operation {
             Operation::Set { value, .. } => 1 + value.len(),
             Operation::SetFields(pairs) => pairs.iter().map(|(_, value)| 1 + value.len()).sum(),
             Operation::Become { data, .. } => 1 + data.bytes(),
+            Operation::Script(script) => 1 + script.arguments.iter().map(Bytes::len).sum::<usize>(),
             Operation::Increment(_) | Operation::IncrementField(..) => size_of::<i64>(),
             _ => 0,
         }

@@ -24,6 +24,10 @@ pub(crate) enum Reply {
     Array(Vec<Reply>),
     /// Names and values in turn.
     Map(Vec<Reply>),
+    /// A status (`+`) or an error (`-`) in the words of a script.
+    Line(char, String),
+    /// The connection ends in place of a reply.
+    Hangup,
 }
 
 pub(crate) const OK: Reply = Reply::Status("OK");
@@ -61,6 +65,11 @@ pub(crate) fn too_long() -> Reply {
 
 pub(crate) fn bulk(bytes: impl Into<Bytes>) -> Reply {
     Reply::Bulk(bytes.into())
+}
+
+/// The reply to `TIME`: seconds and microseconds.
+pub(crate) fn time(ms: u64) -> Reply {
+    Reply::Array([ms / 1000, ms % 1000 * 1000].map(|it| bulk(it.to_string())).into())
 }
 
 /// A client's word, for a message.
@@ -103,6 +112,7 @@ impl Reply {
     pub(crate) fn weight(&self) -> usize {
         match self {
             Reply::Bulk(bytes) => WORD_BYTES + bytes.len(),
+            Reply::Line(_, text) => WORD_BYTES + text.len(),
             Reply::Array(items) | Reply::Map(items) => items.iter().map(Reply::weight).sum(),
             _ => 0,
         }
@@ -122,6 +132,8 @@ impl Reply {
             Reply::Error(code, text) => {
                 line('-', &format_args!("{code} {}", text.replace(char::is_control, " ")));
             }
+            Reply::Line(kind, text) => line(*kind, &text.replace(char::is_control, " ")),
+            Reply::Hangup => {}
             Reply::Integer(number) => line(':', number),
             Reply::Bulk(bytes) => line('$', &bytes.len()),
             Reply::Nil if is_resp3 => line('_', &""),

@@ -7,10 +7,11 @@ use dynkv_http::port::{Answer, Guest};
 use tokio::time::Instant;
 
 use crate::buckets;
-use crate::command::{Command, Keyed};
+use crate::command::{Command, Keyed, Scripting};
 use crate::keyspace::{Allowance, Keyspace};
 use crate::reply::{REPLY_BYTES_MAX, Reply, TRY_AGAIN, UNKNOWN};
 use crate::session::Redis;
+use crate::store::now_ms;
 
 /// The login and the bucket of a connection. They change only while no command runs.
 #[derive(Clone)]
@@ -25,6 +26,7 @@ pub(crate) struct Batch {
     begun: Instant,
     writes: Vec<bool>,
     is_multi: bool,
+    is_script: bool,
     /// Whether the replies need no request to a node.
     pub(crate) is_quick: bool,
 }
@@ -35,6 +37,7 @@ impl Batch {
             begun: Instant::now(),
             writes: commands.iter().map(Command::writes).collect(),
             is_multi,
+            is_script: commands.first().is_some_and(Command::is_script),
             is_quick: !is_multi && matches!(commands, [Command::Answer(_) | Command::Ping(_)]),
         }
     }
@@ -51,7 +54,11 @@ impl Batch {
             guest.count(*writes, answer, self.begun.elapsed());
         }
         if !self.is_multi {
-            return replies;
+            return if self.is_script {
+                replies.into_iter().map(loudly).collect()
+            } else {
+                replies
+            };
         }
         // A library that sees `TRYAGAIN` may repeat the whole `MULTI`.
         let has_written =
@@ -64,11 +71,28 @@ impl Batch {
     }
 }
 
+/// After any usual error of a script, django-redis goes on with `GET` and `SET`, and loses
+/// increments. It raises only for this word, and if its connection ends.
+fn loudly(reply: Reply) -> Reply {
+    match reply {
+        Reply::Error(TRY_AGAIN, text) => Reply::Error("LOADING", text),
+        Reply::Error(UNKNOWN, _) => Reply::Hangup,
+        other => other,
+    }
+}
+
 impl Scope {
     /// So many of the bucket's largest values fit into one reply.
     pub(crate) fn values_in_reply(&self) -> usize {
         let bytes = self.guest.client().view().buckets().get(&self.bucket).value_bytes_max;
         REPLY_BYTES_MAX / bytes.max(1) as usize
+    }
+
+    pub(crate) async fn prepare(&self, command: Scripting) -> Command {
+        let prepared = self.port.scripts.prepare(command, now_ms(self.guest.client()));
+        // A pipeline of slow scripts must not keep the other connections waiting.
+        tokio::task::yield_now().await;
+        prepared.unwrap_or_else(Command::Answer)
     }
 
     /// Runs commands that name keys, or whose reply is known. They share the read and the write of

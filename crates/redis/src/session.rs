@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dynkv_client::Client;
 use dynkv_client::net::Right;
 use dynkv_client::proto::{VALUE_BYTES_MAX, check_bucket_name};
 use dynkv_http::port::{Connection, Denied, Guest, Memory, Protocol};
@@ -15,15 +14,18 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::command::{Command, Login, parse};
+use crate::command::{Command, DATABASES, Login, parse};
 use crate::health::Health;
 use crate::keyspace::{Allowance, OWN_BYTES};
 use crate::overlap::{Answered, Claim, OPERATIONS_MAX, OWN_REPLY_BYTES, Running};
 use crate::queues::Queues;
-use crate::reply::{OK, Reply, TRY_AGAIN, WORD_BYTES, beyond_limit, bulk, error, unsupported};
+use crate::reply::{
+    OK, Reply, TRY_AGAIN, WORD_BYTES, beyond_limit, bulk, error, time, unsupported,
+};
 use crate::request::{Reader, Request, weight_of};
 use crate::scan::Cursors;
 use crate::scope::{Batch, Scope};
+use crate::script::cache::Scripts;
 use crate::store::now_ms;
 
 /// The bucket of a client that names no user.
@@ -45,6 +47,7 @@ pub struct Redis {
     cursors: Mutex<Cursors>,
     overlaps: bool,
     health: Health,
+    pub(crate) scripts: Scripts,
 }
 
 impl Redis {
@@ -151,7 +154,10 @@ impl Session {
             if !reserved.fit(queued + weight, &self.scope.guest).await {
                 request = Request::NoMemory;
             }
-            let (command, is_last) = admit(request, access);
+            let (mut command, is_last) = admit(request, access);
+            if let Ok(Command::Scripting(scripting)) = command {
+                command = Ok(self.scope.prepare(scripting).await);
+            }
             self.multi.take_if(|_| ends_multi && command.is_err());
             let command = self.queue(command, weight);
             let is_read =
@@ -200,7 +206,7 @@ impl Session {
     async fn pass_on(&mut self, first: Answered, connection: &mut Connection) -> io::Result<()> {
         let further = std::iter::from_fn(|| self.running.next().now_or_never()?);
         let (replies, _memory): (Vec<_>, Vec<_>) = [first].into_iter().chain(further).unzip();
-        replies.into_iter().flatten().for_each(|it| it.encode(self.is_resp3, &mut self.out));
+        self.add_replies(replies.into_iter().flatten(), connection).await?;
         self.send(connection).await
     }
 
@@ -209,6 +215,21 @@ impl Session {
             self.pass_on(answered, connection).await?;
         }
         self.send(connection).await
+    }
+
+    async fn add_replies(
+        &mut self,
+        replies: impl IntoIterator<Item = Reply>,
+        connection: &mut Connection,
+    ) -> io::Result<()> {
+        for reply in replies {
+            if reply == Reply::Hangup {
+                self.send(connection).await?;
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
+            reply.encode(self.is_resp3, &mut self.out);
+        }
+        Ok(())
     }
 
     async fn send(&mut self, connection: &mut Connection) -> io::Result<()> {
@@ -228,7 +249,7 @@ impl Session {
                 // These must not come between the commands of a key, which share one write.
                 multi.commands.push(match command {
                     Command::Ping(reply) => Command::Answer(reply),
-                    Command::Time => Command::Answer(time(self.scope.guest.client())),
+                    Command::Time => Command::Answer(time(now_ms(self.scope.guest.client()))),
                     other => other,
                 });
                 multi.weight += weight;
@@ -298,7 +319,7 @@ impl Session {
         let allowance = Allowance::new(Instant::now() + COMMAND_TIME, OWN_BYTES);
         let replies = self.run(commands, &allowance).await;
         let replies = batch.finish(replies, &self.scope.guest);
-        replies.into_iter().for_each(|reply| reply.encode(self.is_resp3, &mut self.out));
+        self.add_replies(replies, connection).await?;
         if !is_quick || self.out.len() > OWN_BYTES {
             self.send(connection).await?;
         }
@@ -328,9 +349,11 @@ impl Session {
         match command {
             Command::Answer(reply) => Ok(reply),
             Command::Ping(reply) => {
+                guest.check(Right::Read(bucket))?;
                 port.health.check(guest, bucket, allowance.deadline).await.and(Ok(reply))
             }
-            Command::Time => Ok(time(guest.client())),
+            Command::Time => Ok(time(now_ms(guest.client()))),
+            Command::Scripting(_) => unreachable!("it was prepared when it arrived"),
             Command::Keyed(command) => open().await?.run_one(command).await,
             Command::Rename(from, to) => open().await?.rename(&from, &to).await,
             Command::Scan(scan) => open().await?.scan(&port.cursors, scan).await,
@@ -338,7 +361,9 @@ impl Session {
             Command::Size => open().await?.size().await,
             Command::Flush => open().await?.flush(&port.cursors).await,
             Command::Select(database) => {
-                Arc::make_mut(&mut self.scope).bucket = bucket_of(&self.user, database)?;
+                let bucket = bucket_of(&self.user, database)?;
+                guest.check(Right::Read(&bucket))?;
+                Arc::make_mut(&mut self.scope).bucket = bucket;
                 self.database = database;
                 Ok(OK)
             }
@@ -379,6 +404,10 @@ impl Session {
         guest.check(Right::Connect)?;
         let user = user.unwrap_or_else(|| default_user(&guest));
         let bucket = bucket_of(&user, self.database)?;
+        // A library selects its database only after the login.
+        if !buckets_of(&user).iter().any(|it| guest.check(Right::Read(it)).is_ok()) {
+            guest.check(Right::Read(&bucket))?;
+        }
         self.scope = Arc::new(Scope { port: self.scope.port.clone(), guest, bucket });
         self.user = user;
         Ok(OK)
@@ -399,12 +428,6 @@ fn default_user(guest: &Guest) -> String {
         [only] => only.into(),
         _ => DEFAULT_BUCKET.into(),
     }
-}
-
-/// The seconds and microseconds of the cluster's time, by which keys expire.
-fn time(client: &Client) -> Reply {
-    let ms = now_ms(client);
-    Reply::Array([ms / 1000, ms % 1000 * 1000].map(|it| bulk(it.to_string())).into())
 }
 
 /// The memory that a connection has taken from the gateway for its requests.
@@ -459,6 +482,11 @@ fn is_any(word: &[u8], names: [&str; 2]) -> bool {
 fn too_large() -> Reply {
     let mib = REQUEST_BYTES_MAX >> 20;
     beyond_limit(format!("a command or a MULTI can have {mib} MiB: send less at a time"))
+}
+
+/// The buckets of a user's databases, as far as their names are short enough.
+pub fn buckets_of(user: &str) -> Vec<String> {
+    (0..DATABASES).map_while(|database| bucket_of(user, database).ok()).collect()
 }
 
 fn bucket_of(user: &str, database: i64) -> Result<String, Reply> {

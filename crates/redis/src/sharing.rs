@@ -4,6 +4,7 @@ use crate::draft::{Draft, Rules};
 use crate::found::Found;
 use crate::operation::Operation;
 use crate::reply::Reply;
+use crate::script::SHARED_TIME_MAX;
 
 /// A draft, and the replies to each job that it has run.
 pub(crate) type Ran<'a> = (Draft<'a>, Vec<Vec<Reply>>);
@@ -33,9 +34,9 @@ pub(crate) fn run_first_jobs<'a>(found: &'a Found, rules: Rules, jobs: &[&[Opera
         let is_logout = has_deleted && !job.iter().any(Operation::shows_content);
         let may_be_map = found.has_elements || !found.data.exists();
         if is_logout && was_shown && may_be_map {
-            return run_jobs(found, rules, &jobs[..at]);
+            return run_first_jobs(found, rules, &jobs[..at]);
         }
-        if is_logout && found.has_elements {
+        if is_logout && found.has_elements || draft.scripts_took > SHARED_TIME_MAX {
             break;
         }
     }

@@ -25,6 +25,10 @@ class Properties(Counters, unittest.TestCase):
         self.assertIn("cannot be shortened", redis("EXPIRE h 5000"))
         self.assertEqual((redis("TTL h"), redis("EXPIRE h 0"), redis("EXISTS h")), (-1, 1, 0))
 
+    def test_script_names_the_feature(self):
+        refusal = self.connect("older")("EVAL", "return 1", 1, "k")
+        self.assertRegex(refusal, "^UNSUPPORTED .*dyn cluster enable safety")
+
     def test_ttl_of_the_bucket_does_not_slide(self):
         self.nodes.run("bucket set brief ttl=1000s delete_wins=true")
         redis = self.connect("brief")

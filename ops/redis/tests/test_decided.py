@@ -16,7 +16,7 @@ from functools import partial
 
 from busy import break_in_chain, call, number
 from judge import DecidedJudge, attempt
-from servers import Cluster, Dev, Error, Gateways, Servers, until
+from servers import Cluster, Dev, Error, Gateways, Servers, failure, until
 from test_busy import (
     COUNTER,
     DELETED_COUNTER,
@@ -72,6 +72,19 @@ STRINGS = Kind(
 )
 
 
+LOCK = "return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'EX', 1000)"
+UNLOCK = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end"
+# It never refills. Returns the number of the token, or nil.
+TAKE_TOKEN = """
+local left = tonumber(redis.call('HGET', KEYS[1], 'tokens') or ARGV[1])
+if left > 0 then
+    redis.call('HSET', KEYS[1], 'tokens', left - 1, 'at', redis.call('TIME')[1])
+    redis.call('EXPIRE', KEYS[1], 1000)
+    return left
+end
+"""
+
+
 class Client:
     """A `Wire` to a gateway that may die. A reply that is lost counts as UNKNOWN."""
 
@@ -85,8 +98,8 @@ class Client:
             self.wire = self.connect()
         return bool(self.wire)
 
-    def send(self, text):
-        self.use(lambda: self.wire.send(text))
+    def send(self, text, *more):
+        self.use(lambda: self.wire.send(text, *more))
 
     def reply(self):
         return self.use(lambda: self.wire.reply())
@@ -223,6 +236,70 @@ class Busy(Load):
         return f"the chain of {len(calls)} calls ends at {last}:\n{describe(near, effect)}"
 
 
+@dataclass(frozen=True)
+class Run:
+    """A script that was not refused."""
+
+    reply: object
+    is_done: bool
+    answered_s: float
+    #: For a lock that was given, when its holder has begun to release it.
+    released_s: float | None = None
+
+
+def run_script(client, script, key, argument):
+    client.send("EVAL", script, 1, key, argument)
+    reply = client.reply()
+    word = failure([reply])
+    return None if word == "TRYAGAIN" else Run(reply, not word, time.monotonic())
+
+
+class Scripted(Load):
+    calls_max = 40
+
+    def create(self, _client, _key):
+        return True
+
+    def finish(self, _client):
+        pass
+
+
+class Locks(Scripted):
+    def change(self, client, key):
+        name = random.random()
+        run = run_script(client, LOCK, key, name)
+        if not run or run.reply != "OK":
+            return run
+        time.sleep(0.02)
+        released_s = time.monotonic()
+        run_script(client, UNLOCK, key, name)
+        return Run(run.reply, True, run.answered_s, released_s)
+
+    def judge(self, calls):
+        held = sorted((it.answered_s, it.released_s) for it in calls if it.released_s)
+        for (_, released_s), (given_s, _) in itertools.pairwise(held):
+            if given_s < released_s:
+                return f"two clients have the lock for {released_s - given_s:.3f} s"
+        return None
+
+
+class Tokens(Scripted):
+    TOKENS = 25
+
+    def change(self, client, key):
+        return run_script(client, TAKE_TOKEN, key, self.TOKENS)
+
+    def judge(self, calls):
+        given = sorted(it.reply for it in calls if it.is_done and it.reply)
+        if len(set(given)) < len(given):
+            return f"a token was given twice: {given}"
+        unknown = sum(not it.is_done for it in calls)
+        is_empty = any(it.is_done and not it.reply for it in calls)
+        if is_empty and len(given) + unknown < self.TOKENS:
+            return f"the bucket is empty after {unknown} unknown calls and the tokens {given}"
+        return None
+
+
 def number_read(done):
     return done.shown - (done.added or 0)
 
@@ -265,6 +342,8 @@ class Faults(Judged):
             Busy("busy counter that is reset", COUNTER),
             Busy("busy field", FIELD),
             Busy("busy string", STRING),
+            Locks("lock with scripts"),
+            Tokens("bucket of tokens with a script"),
         ]
         with working(*(partial(self.work, load, it) for load in self.loads for it in clients())):
             self.outlast(nullcontext())

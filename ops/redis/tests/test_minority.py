@@ -22,6 +22,7 @@ class Minority(unittest.TestCase):
         self.assertEqual(wire("DEL session"), 1)
         self.assertIsNone(wire("GET session"))
         self.assertRegex(wire("SET session lock NX"), "^TRYAGAIN .* 2 home replicas, but got 1")
+        self.assertRegex(wire("EVAL", "redis.call('incr', KEYS[1])", 1, "session"), "^LOADING")
         self.assertIsNone(wire("GET session"))
         self.assertRegex(wire("RENAME session other"), "^TRYAGAIN .*a decided command needs")
 

@@ -4,6 +4,7 @@ import json
 import unittest
 import urllib.request
 
+from redis import Redis
 from servers import Cluster, Dev, until
 
 
@@ -78,14 +79,16 @@ class Keys(unittest.TestCase):
         redis = self.bucket("limits")
         redis("HSET h f v")
         for command, expected in (
-            (["EVAL", "return 1", 0], "UNSUPPORTED unknown command 'EVAL'"),
-            (["", b"A\r\n+OK"], r"ERR unknown command 'A\r\n+OK'"),
-            (["SET h", "x" * (2 << 20)], "value_bytes_max"),
+            (["ZADD h 1 a"], "UNSUPPORTED unknown command 'ZADD'"),
+            (["CLIENT TRACKING on"], "ERR unknown command 'client tracking'"),
+            (["CONFIG GET *"], "ERR unknown command 'CONFIG'"),
+            (["", b"A\r\n+OK"], r"UNSUPPORTED unknown command 'A\r\n+OK'"),
+            (["SET h", "x" * (2 << 20)], "LIMIT the value has 2097152 bytes"),
             (["SET h", "x" * (18 << 20)], "17 MiB"),
             (["SET h v EX", 10**11], "100 years"),
             (["HSET h", *range(2000)], "1000 fields"),
             (["HSET h", b"\xff", 1], "UTF-8"),
-            (["SET", "", 1], "ERR the key is empty"),
+            (["SET", "", 1], "UNSUPPORTED the key is empty"),
             (["SCAN 77"], "invalid cursor"),
             (["SELECT 16"], "out of range"),
         ):
@@ -145,19 +148,24 @@ class Access(unittest.TestCase):
         self.assertIn("rediss://", nodes.wire(nodes.address())("PING"))
         redis = nodes.wire(nodes.address(), nodes.tls)
         token = nodes.run("cert token r --ca ca --role reader --bucket app").strip()
+        second = nodes.run("cert token r --ca ca --role reader --bucket app-1").strip()
         writes = "SET k v", "GETEX k EX 5", "GETDEL k", "RENAME k l", "FLUSHDB", "EXPIRE k 1"
         for command, expected in (
             *[([it], "NOAUTH") for it in ("GET k", "INFO", "MULTI", "HELLO 3", "KEYS *")],
             (["AUTH app", ""], "NOAUTH"),
             (["AUTH app", "x" * 40_000], "NOAUTH"),
             (["AUTH app wrong"], "WRONGPASS"),
-            (["AUTH redis", token], "OK"),
-            *[([it], "NOPERM") for it in ("GET k", "KEYS *", "SCAN 0")],
+            (["AUTH redis", token], "NOPERM"),
+            *[([it], "NOAUTH") for it in ("PING", "SCRIPT LOAD return")],
             (["HELLO 3 AUTH app", token], "'proto': 3"),
             (["GET k"], "None"),
             *[([it], "NOPERM") for it in writes],
+            (["EVAL", "redis.call('set', KEYS[1], 1)", 1, "k"], "NOPERM"),
+            (["SELECT 1"], "NOPERM"),
+            (["AUTH app", second], "OK"),
+            *[([it], "NOPERM") for it in ("GET k", "KEYS *", "SCAN 0", "PING")],
             (["SELECT 1"], "OK"),
-            (["GET k"], "NOPERM"),
+            (["PING"], "PONG"),
         ):
             self.assertIn(expected, str(redis(*command)), command[0])
         nodes.run("cert revoke r")
@@ -171,6 +179,15 @@ class Access(unittest.TestCase):
         redis = nodes.wire(nodes.address(), nodes.tls)
         self.assertEqual([redis("AUTH", token), redis("SET only 1")], ["OK", "OK"])
         self.assertEqual(nodes.run("get app/only").strip(), "1")
+
+    def test_url_reaches_all_databases_of_its_bucket(self):
+        nodes = self.nodes
+        command = f"cert token url --role writer --bucket é@:1 --redis {nodes.address()} --ca ca"
+        url = nodes.run(command).strip()
+        for database in 0, 15:
+            with Redis.from_url(f"{url}/{database}", ssl_ca_certs=nodes.ca) as client:
+                self.assertTrue(client.set("k", database))
+        self.assertEqual(nodes.run("get é@:1-15/k").strip(), "15")
 
     def test_database_needs_no_setup(self):
         redis = self.nodes.connect()

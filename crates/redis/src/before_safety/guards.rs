@@ -32,7 +32,7 @@ pub(crate) fn check_shortening(life: Life, by_ms: u64, left_ms: u64) -> Result<(
     if by_ms <= slack_ms { Ok(()) } else { Err(not_shortened()) }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Guards {
     /// Whether an operation has looked at the data that was read, if it is no map.
     pub(crate) is_conditional: bool,

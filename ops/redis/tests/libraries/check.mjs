@@ -1,4 +1,4 @@
-// Keyv works. The scripts of rate-limit-redis and rate-limiter-flexible do not.
+// Keyv, rate-limit-redis and rate-limiter-flexible work.
 import { rejects, deepStrictEqual as same } from "node:assert";
 import { createKeyv } from "@keyv/redis";
 import { RedisStore } from "rate-limit-redis";
@@ -19,7 +19,13 @@ same(await client.keys("*"), []);
 await keyv.disconnect();
 
 const store = new RedisStore({ sendCommand: (...words) => client.sendCommand(words) });
-await rejects(store.init({ windowMs: 60_000 }), /unknown command/);
+await store.init({ windowMs: 60_000 });
+for (const hits of [1, 2]) same((await store.increment("ada")).totalHits, hits);
+await store.decrement("ada");
+same((await store.get("ada")).totalHits, 1);
+
 const options = { storeClient: client, useRedisPackage: true, points: 2, duration: 60 };
-await rejects(new RateLimiterRedis(options).consume("ada"), /unknown command/);
+const limiter = new RateLimiterRedis(options);
+for (const left of [1, 0]) same((await limiter.consume("ada")).remainingPoints, left);
+await rejects(limiter.consume("ada"), { consumedPoints: 3 });
 await client.close();

@@ -1,5 +1,5 @@
 <?php
-// The sessions of phpredis and Laravel work. Their locks, and Laravel's add and limiter, do not.
+// The sessions and locks of phpredis and Laravel work. Laravel's tags fail loudly.
 require 'Illuminate/autoload.php';
 
 function same($found, $expected) {
@@ -38,7 +38,7 @@ same(load($new), null);
 session_write_close();
 ini_set('redis.session.locking_enabled', 1);
 load('locked');
-same(preg_match('/unknown command|release session lock/', thrown('session_write_close')), 1);
+same(thrown('session_write_close'), null);
 putenv('SSL_CERT_FILE');
 
 $app = new Illuminate\Container\Container;
@@ -74,10 +74,10 @@ $load($session->getId(), null);
 
 $cache = $app['cache']->store('redis');
 $limiter = new Illuminate\Cache\RateLimiter($cache);
-foreach ([
-    fn () => $cache->add('a', 1, 60),
-    fn () => $cache->lock('lock', 60)->get(fn () => null),
-    fn () => $limiter->hit('ada'),
-] as $call) {
-    same(str_contains(thrown($call) ?? '', 'unknown command'), true);
-}
+same([$cache->add('a', 1, 60), $cache->add('a', 2, 60)], [true, false]);
+same($cache->lock('lock', 60)->get(fn () => $cache->lock('lock', 60)->get()), false);
+same($cache->lock('lock', 60)->get(), true);
+same([$limiter->hit('ada'), $limiter->hit('ada')], [1, 2]);
+same($limiter->tooManyAttempts('ada', 2), true);
+same(str_contains(thrown(fn () => $cache->tags('t')->put('a', 1, 60)), 'unknown command'), true);
+same(str_contains(thrown(fn () => $cache->put('a', str_repeat('x', 2 << 20))), 'LIMIT'), true);

@@ -1,6 +1,7 @@
-"""Flask-Session, cachelib and django-ratelimit work. Scripts of django-redis and limits do not."""
+"""Flask-Session, cachelib, django-ratelimit, django-redis, limits and redis-py's lock work."""
 
 import os
+from concurrent.futures import ThreadPoolExecutor
 from unittest import TestCase
 
 import cachelib
@@ -56,10 +57,21 @@ view = ratelimit(key="ip", rate="2/d", block=False)(lambda request: request.limi
 same([view(RequestFactory().get("/")) for _ in range(3)], [False, False, True])
 
 other = caches["other"]
-# After its script is refused, incr reads and writes the key, which is not atomic.
-same([other.set("n", 1), other.incr("n")], [True, 2])
-lock = other.lock("lock", timeout=60)
-lock.acquire()
-limiter = limits.strategies.FixedWindowRateLimiter(limits.storage.storage_from_string(url))
-for call in lock.release, lambda: limiter.hit(limits.parse("2/day")):
-    TestCase().assertRaisesRegex(redis.ResponseError, "unknown command", call)
+other.set("n", 0)
+with ThreadPoolExecutor(4) as pool:
+    same(sorted(pool.map(lambda _: caches["other"].incr("n"), range(400))), list(range(1, 401)))
+
+for locks in client, other:
+    lock, rival = (locks.lock("lock", timeout=60) for _ in range(2))
+    same([lock.acquire(blocking=False), rival.acquire(blocking=False)], [True, False])
+    same([lock.extend(60), lock.reacquire()], [True, True])
+    lock.release()
+    same(rival.acquire(blocking=False), True)
+
+storage, limit = limits.storage.storage_from_string(url), limits.parse("2/day")
+limiter = limits.strategies.FixedWindowRateLimiter(storage)
+same([limiter.hit(limit) for _ in range(3)], [True, True, False])
+same(limiter.get_window_stats(limit).remaining, 0)
+for window in "MovingWindowRateLimiter", "SlidingWindowCounterRateLimiter":
+    with TestCase().assertRaisesRegex(redis.ResponseError, "^UNSUPPORTED"):
+        getattr(limits.strategies, window)(storage).hit(limit, window)

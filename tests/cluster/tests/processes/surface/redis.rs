@@ -8,7 +8,7 @@ use crate::{redis_client::RedisClient, survival::runtime};
 
 /// Each scene begins with an empty bucket. The pins have the reply to each of its commands, after
 /// the scene's name and the command's place. So add commands only at the end of a scene.
-const SCENES: [(&str, &str); 11] = [
+const SCENES: [(&str, &str); 12] = [
     (
         "strings",
         "GET k; SET k a; GET k; SET k b NX; SET k b XX; SET k c GET; SET other a XX; SETNX k d; \
@@ -52,7 +52,12 @@ const SCENES: [(&str, &str); 11] = [
     ),
     ("databases", "SET k 0; SELECT 15; GET k; SELECT 16; SELECT 0; GET k"),
     ("RESP3", "HELLO 3; GET k; HSET k f v; HGETALL k; HELLO 2 SETNAME app; HGETALL k; HELLO 4"),
-    ("refusals", "GET; SET k v SOON; SET k v EX 0; UNHEARD k; EVAL return 0"),
+    ("refusals", "GET; SET k v SOON; SET k v EX 0; UNHEARD k; CONFIG GET k; SETEX k 9999999999 v"),
+    (
+        "scripts",
+        "EVAL return(redis.call('incr',KEYS[1])) 1 k; EVAL redis.call('get','other') 1 k; \
+         SCRIPT LOAD return; SCRIPT EXISTS 0; EVALSHA 0 0",
+    ),
     (
         "connection",
         "PING; PING hello; ECHO hello; CLIENT SETNAME app; CLIENT SETINFO lib-name app; AUTH any; \

@@ -1,0 +1,131 @@
+-- Makes the globals of scripts, and returns the function that runs one.
+-- All that two scripts share is frozen, so none can leave anything for another.
+local encode, decode, null, refuse = ...
+
+-- The most steps of a search for plain text, which cannot be interrupted.
+local SEARCH_STEPS_MAX = 2 ^ 28
+
+local find, sort, freeze, randomseed = string.find, table.sort, table.freeze, math.randomseed
+
+-- Removes all that Lua 5.1 lacks. Some of it could not be interrupted.
+local function only(library, names)
+    local kept = {}
+    for name in string.gmatch(names, "%S+") do
+        kept[name] = library[name]
+    end
+    return kept
+end
+
+-- Errors from the gateway are refusals. They and a lack of memory end the script in any case.
+local function unless_fatal(is_done, first, ...)
+    if not is_done and (type(first) == "userdata" or first == "not enough memory") then
+        error(first, 0)
+    end
+    return is_done, first, ...
+end
+
+local function with_plain_error(is_done, first, ...)
+    if not is_done and type(first) == "table" and type(rawget(first, "err")) == "string" then
+        return false, first.err
+    end
+    return is_done, first, ...
+end
+
+local function raising(convert)
+    return function(argument)
+        local value, problem = convert(argument)
+        if problem then
+            error(problem, 2)
+        end
+        return value
+    end
+end
+
+local globals = only(_G, [[_VERSION assert error getmetatable ipairs next pairs rawequal rawget
+    rawset select setmetatable tonumber tostring type unpack]])
+
+globals.math = freeze(only(math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp
+    huge ldexp log log10 max min modf pi pow rad random randomseed sin sinh sqrt tan tanh]]))
+
+globals.string = only(string, "byte char format gmatch gsub len lower match rep reverse sub upper")
+function globals.string.find(text, pattern, ...)
+    local length = string.len(pattern)
+    if (string.len(text) - length) * length > SEARCH_STEPS_MAX then
+        refuse("the script searches a long text for another long one, which takes too long")
+    end
+    return find(text, pattern, ...)
+end
+getmetatable("").__index = freeze(globals.string)
+freeze(getmetatable(""))
+
+globals.table = only(table, "concat foreach foreachi getn insert maxn remove")
+function globals.table.sort(items, is_less)
+    -- Only a function of Lua can be interrupted.
+    sort(items, function(one, other)
+        if is_less then
+            return is_less(one, other)
+        end
+        return one < other
+    end)
+end
+freeze(globals.table)
+
+function globals.pcall(...)
+    return with_plain_error(unless_fatal(pcall(...)))
+end
+
+globals.cjson = freeze({
+    encode = raising(encode),
+    decode = raising(function(text)
+        return decode(tostring(text))
+    end),
+    null = null,
+})
+
+freeze(setmetatable(globals, freeze({
+    __index = function(_, name)
+        error("Script attempted to access nonexistent global variable '" .. name .. "'", 2)
+    end,
+})))
+local inherits = freeze({ __index = globals })
+
+-- Like Redis, it puts ERR before a text of one word.
+local function error_reply(text)
+    text = string.gsub(text, "^-", "")
+    return { err = if find(text, " ", 1, true) then text else "ERR " .. text }
+end
+
+local function status_reply(text)
+    return { ok = text }
+end
+
+-- Scripts for Redis 3 and 4 call it before TIME.
+local function replicate_commands()
+    return true
+end
+
+-- Returns whether the script has ended without an error, and its reply.
+return function(script, command, keys, arguments, seed)
+    local redis = {
+        pcall = command,
+        error_reply = error_reply,
+        status_reply = status_reply,
+        replicate_commands = replicate_commands,
+    }
+    function redis.call(...)
+        local reply = command(...)
+        if type(reply) == "table" and reply.err then
+            error(reply)
+        end
+        return reply
+    end
+    randomseed(seed)
+    local own = { KEYS = keys, ARGV = arguments, redis = redis }
+    local is_done, value = unless_fatal(pcall(setfenv(script, freeze(setmetatable(own, inherits)))))
+    if is_done then
+        return true, value
+    elseif type(value) == "table" and type(rawget(value, "err")) == "string" then
+        return false, { err = value.err }
+    end
+    return false, { err = "ERR " .. (if type(value) == "string" then value else "unknown error") }
+end
