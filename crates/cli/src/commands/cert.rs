@@ -4,13 +4,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
+use dynkv_client::net::Credential;
 use dynkv_client::net::certs::{CertificateAuthority, Validity, cluster_of_ca, hosts_of};
-use dynkv_client::net::{Credential, PeerName, Role};
 use dynkv_client::ring::NodeId;
 use dynkv_client::typed::parse_time;
 
 use crate::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
 use crate::commands::cert_client::Client;
+use crate::commands::cert_token::Token;
 use crate::commands::revoke::Revoke;
 use crate::connection::block_on;
 use crate::cores::{Cores, node_ids, numbered};
@@ -18,7 +19,7 @@ use crate::daemon::config::NodeFile;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access, refuse_existing};
-use crate::typed::{one_of, place_parser};
+use crate::typed::place_parser;
 use crate::{output, text};
 
 pub(super) const ROLES: [&str; 3] = ["reader", "writer", "admin"];
@@ -29,7 +30,7 @@ const DAYS_MAX: u32 = 36_500;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Reads how long a credential is valid: days, or a time with its unit.
-fn parse_days(text: &str, least: Duration, days_max: u32) -> Result<Duration, String> {
+pub(super) fn parse_days(text: &str, least: Duration, days_max: u32) -> Result<Duration, String> {
     parse_time(text, DAY).filter(|time| (least..=DAY * days_max).contains(time)).ok_or_else(|| {
         format!("write a number of days up to {days_max}, or a time such as 12h or 90d")
     })
@@ -96,32 +97,6 @@ struct Node {
     issue: Issue,
 }
 
-/// Print a token for an HTTP client: it proves the client's name and role
-///
-/// The client sends it in the header `Authorization: Bearer TOKEN`. It is accepted from anywhere
-/// until it expires or `dyn cert revoke` withdraws it: keep it secret.
-///
-/// For Prometheus, give `--role reader --bucket dynkv.metrics`. That token reads the metrics, and
-/// none of your buckets.
-#[derive(Debug, Args)]
-struct Token {
-    /// The client's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'
-    name: String,
-    /// The role of the client, as for `dyn cert client`
-    #[arg(long, value_name = "reader|writer|admin", hide_possible_values = true,
-        value_parser = one_of::<Role>(&ROLES))]
-    role: Role,
-    /// Limit the role to this bucket; may be repeated [default: all buckets]
-    #[arg(long, value_name = "BUCKET")]
-    bucket: Vec<String>,
-    /// The folder of the authority, as `dyn cert ca` wrote it
-    #[arg(long, value_name = "DIR")]
-    ca: PathBuf,
-    /// Days until the token expires, or a time such as 12h
-    #[arg(long, value_name = "DAYS", default_value = "30", value_parser = |text: &str| parse_days(text, Duration::from_secs(1), 3650))]
-    days: Duration,
-}
-
 /// The names of an HTTPS listener that presents the certificate.
 #[derive(Debug, Args)]
 pub(super) struct Hosts {
@@ -129,15 +104,27 @@ pub(super) struct Hosts {
     /// [default: those of the certificate that is overwritten]
     #[arg(long = "host", value_name = "HOST")]
     names: Vec<String>,
+    /// A further such name, beside those of the certificate that is overwritten; may be repeated
+    #[arg(long, value_name = "HOST", conflicts_with = "names")]
+    add_host: Vec<String>,
 }
 
 impl Hosts {
-    /// The given names, or else those of the `old` certificate, if it can be read.
+    /// The given names, or else those of the `old` certificate, if it can be read, and the added.
     pub(super) fn or_those_of(self, old: Option<String>) -> Vec<String> {
-        let old = old.filter(|_| self.names.is_empty()).and_then(|pem| hosts_of(&pem).ok());
-        let Some(kept) = old.filter(|names| !names.is_empty()) else { return self.names };
-        output::note(format_args!("the certificate keeps its hosts: {}", kept.join(", ")));
-        kept
+        if !self.names.is_empty() {
+            return self.names;
+        }
+        let mut names = old.and_then(|pem| hosts_of(&pem).ok()).unwrap_or_default();
+        if !names.is_empty() {
+            output::note(format_args!("the certificate keeps its hosts: {}", names.join(", ")));
+        }
+        for added in self.add_host {
+            if !names.iter().any(|name| name.eq_ignore_ascii_case(&added)) {
+                names.push(added);
+            }
+        }
+        names
     }
 }
 
@@ -295,18 +282,6 @@ fn check_cluster(path: &Path, old: &str, cluster: &str) -> Result<(), CliError> 
             path.display()
         ))),
         _ => Ok(()),
-    }
-}
-
-impl Token {
-    fn run(self) -> Result<(), CliError> {
-        let ca = load_ca(&self.ca)?;
-        let name =
-            PeerName::client(ca.cluster(), &self.name, self.role)?.limited_to(self.bucket)?;
-        let token = ca.token(&name, Validity::lasting(self.days))?;
-        crate::issued::note(&name);
-        note_expiry(&token, None);
-        files::print(format!("{token}\n").as_bytes(), Access::Private)
     }
 }
 

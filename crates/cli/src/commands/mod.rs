@@ -4,6 +4,7 @@ pub(crate) mod bench;
 pub(crate) mod bucket;
 pub(crate) mod cert;
 mod cert_client;
+mod cert_token;
 pub(crate) mod cluster;
 pub(crate) mod compact;
 pub(crate) mod completions;

@@ -25,13 +25,15 @@ fn mode(path: &Path) -> u32 {
 fn init_writes_hosts_once_and_adds_later_ones() {
     let dir = tempfile::tempdir().unwrap();
     let read = |path: &str| fs::read_to_string(dir.path().join("shop").join(path)).unwrap();
-    let first = "shop DB1.test,zone=a 10.0.0.2,weight=2 six=::1 --alias all.test";
+    let first = "shop DB1.test,zone=a 10.0.0.2,weight=2 six=::1 --alias all.test --redis-port 6379";
     let steps = init(dir.path(), first).ok();
     for member in ["db1=db1.test:7400,zone=a", "n2=10.0.0.2:7400,weight=2", "'six=[::1]:7400'"] {
         assert!(steps.contains(&format!("--member {member}")), "{steps}");
     }
     assert_eq!(hosts_of(&read("db1/db1.pem")).unwrap(), ["db1.test", "all.test"]);
     assert!(read("six/node.toml").contains("\nlisten = \"[::]:7400\"\n"));
+    assert!(read("db1/node.toml").contains("\nredis = \"0.0.0.0:6379\"\n"));
+    assert!(steps.contains("7480, 6379 (TCP)"), "{steps}");
     for secret in ["ca/ca.key", "db1/db1.key", "ops.toml"] {
         assert_eq!(mode(&dir.path().join("shop").join(secret)), 0o600, "{secret}");
     }
@@ -71,6 +73,18 @@ fn init_says_what_existing_hosts_do_not_get() {
     assert_eq!(hosts_of(&certificates).unwrap().join(" ").to_lowercase(), "db1.test all.test");
     assert_eq!(certificates.matches("BEGIN CERTIFICATE").count(), 2);
     assert!(!init(dir.path(), second).stderr.contains("warning"));
+
+    let more = "cert node db1 --add-host more.test --add-host DB1.test --ca shop/ca --out shop/db1";
+    run(command(DYN, dir.path()).current_dir(dir.path()).args(more.split(' ')).arg("--force")).ok();
+    let certificates = fs::read_to_string(dir.path().join("shop/db1/db1.pem")).unwrap();
+    let hosts = hosts_of(&certificates).unwrap().join(" ").to_lowercase();
+    assert_eq!(hosts, "db1.test all.test more.test");
+    let with_redis = init(dir.path(), "shop db2.test db3.test --redis-port 6379").stderr;
+    assert!(with_redis.contains("keeps its own redis"), "{with_redis}");
+    assert!(
+        with_redis.contains("db3 differs from all other hosts in --redis-port"),
+        "{with_redis}"
+    );
 }
 
 #[test]

@@ -52,8 +52,8 @@ pub(super) struct Init {
     /// The folder to write to [default: the cluster's name]
     #[arg(long, value_name = "DIR", value_parser = place_parser())]
     out: Option<PathBuf>,
-    /// A further name at which HTTPS clients reach the hosts, such as that of a load balancer; may
-    /// be repeated. Hosts that DIR has already do not get it: stderr says how to add it to them
+    /// A further name at which HTTPS and Redis clients reach the hosts, such as one name for all of
+    /// them; may be repeated. Hosts that DIR has already do not get it: stderr says how to add it
     #[arg(long, value_name = "HOST")]
     alias: Vec<String>,
     /// The port (UDP) for nodes and `dyn`. Further nodes of a host take the following ports
@@ -62,6 +62,9 @@ pub(super) struct Init {
     /// The port (TCP) for HTTPS
     #[arg(long, value_name = "PORT", default_value_t = 7480, value_parser = clap::value_parser!(u16).range(1..))]
     http_port: u16,
+    /// The port (TCP) for Redis clients, usually 6379 [default: none]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    redis_port: Option<u16>,
     /// The folder for the data on each host
     #[arg(long, value_name = "DIR", default_value = "/var/lib/dynkv", value_parser = place_parser())]
     data_dir: PathBuf,
@@ -228,6 +231,10 @@ impl Init {
         let settings = [
             ("data_dir", file.data_dir == Some(data_dir)),
             ("http", file.http.map(|it| it.port()) == Some(self.http_port)),
+            (
+                "redis",
+                self.redis_port.is_none_or(|port| file.redis.map(|it| it.port()) == Some(port)),
+            ),
             ("host", file.host.as_deref().unwrap_or_default() == host.first.member.host),
         ];
         let kept = join(settings.iter().filter(|(_, is_same)| !is_same).map(|it| it.0));
@@ -264,6 +271,7 @@ impl Init {
         let options = [
             ("--port", is_shared(&|it| port(it.listen) == Some(self.port))),
             ("--http-port", is_shared(&|it| port(it.http) == Some(self.http_port))),
+            ("--redis-port", is_shared(&|it| port(it.redis) == self.redis_port)),
             // Loading puts the folder of the host before a relative path.
             (
                 "--data-dir",
@@ -352,6 +360,7 @@ impl Init {
                 "key" => Some(format!("{}.key", member.id).into()),
                 "cores" => host.cores.map(|cores| i64::from(cores.0.get()).into()),
                 "http" => Some(listen(self.http_port)),
+                "redis" => self.redis_port.map(listen),
                 "join" => joins.then_some(true.into()),
                 "zone" => given(&member.zone),
                 "host" => given(&member.host),
@@ -374,12 +383,12 @@ impl Init {
             1 => self.port.to_string(),
             most => format!("{} to {}", self.port, usize::from(self.port) + most - 1),
         };
+        let tcp = join([self.http_port].into_iter().chain(self.redis_port));
         let mut text = format!(
             "Keep {} off the hosts: its key gives full control over the cluster.\n\n\
-             1. Install dynkv on each host, and open the ports {ports} (UDP) and {} (TCP).\n\
+             1. Install dynkv on each host, and open the ports {ports} (UDP) and {tcp} (TCP).\n\
              2. Copy the folders to their hosts:\n",
-            path(CA_FOLDER),
-            self.http_port
+            path(CA_FOLDER)
         );
         for host in all() {
             let (folder, name) = (path(host.first.member.id.as_str()), name_of(host));
