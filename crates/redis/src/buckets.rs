@@ -20,6 +20,11 @@ pub(crate) async fn check(client: &Client, bucket: &str, by: Instant) -> Result<
     let latest = timeout_at(by, Box::pin(client.refresh())).await;
     let text = "no node tells the properties of the bucket: see `dyn status`";
     let latest = latest.map_err(|_| Reply::Error(TRY_AGAIN, text.into()))??;
+    if !latest.membership().is_founded() {
+        let text =
+            "the gateway knows no cluster yet: see `dyn status`, or run `dyn cluster create`";
+        return Err(Reply::Error(TRY_AGAIN, text.into()));
+    }
     suits(&latest, bucket)
 }
 

@@ -373,7 +373,10 @@ impl<'a> Draft<'a> {
             let text = format!("a hash can have {ELEMENTS_MAX} fields: use several keys");
             return Err(beyond_limit(text));
         }
-        self.check_bytes(new.values().map(Bytes::len).sum())?;
+        // The nodes count the fields that they have, unless the map replaces a string.
+        let is_new_map = matches!(self.found.data, Data::Value(_));
+        let kept = old.iter().filter(|(name, _)| is_new_map && !new.contains_key(*name));
+        self.check_bytes(kept.chain(&new).map(|(_, value)| value.len()).sum())?;
         if let Data::Map(fields) = &mut self.data {
             fields.extend(new);
         } else {

@@ -89,6 +89,9 @@ impl Scope {
     }
 
     pub(crate) async fn prepare(&self, command: Scripting) -> Command {
+        if let Err(denied) = self.guest.check(Right::Write(&self.bucket)) {
+            return Command::Answer(denied.into());
+        }
         let prepared = self.port.scripts.prepare(command, now_ms(self.guest.client()));
         // A pipeline of slow scripts must not keep the other connections waiting.
         tokio::task::yield_now().await;

@@ -153,6 +153,14 @@ class Cluster(Servers):
         self.processes[node].send_signal(signal.SIGCONT)
 
 
+class Unfounded(Cluster):
+    """One node before `dyn cluster create`."""
+
+    def start_gateways(self):
+        self.run("cert ca --cluster bench --dir ca")
+        self.start("n1")
+
+
 class Gateways(Cluster):
     """`dyn dev` behind three gateways."""
 

@@ -5,7 +5,7 @@ import unittest
 import urllib.request
 
 from redis import Redis
-from servers import Cluster, Dev, until
+from servers import Cluster, Dev, Unfounded, until
 
 
 class Keys(unittest.TestCase):
@@ -161,6 +161,7 @@ class Access(unittest.TestCase):
             (["GET k"], "None"),
             *[([it], "NOPERM") for it in writes],
             (["EVAL", "redis.call('set', KEYS[1], 1)", 1, "k"], "NOPERM"),
+            (["EVAL", "return 1", 0], "NOPERM"),
             (["SELECT 1"], "NOPERM"),
             (["AUTH app", second], "OK"),
             *[([it], "NOPERM") for it in ("GET k", "KEYS *", "SCAN 0", "PING")],
@@ -192,6 +193,10 @@ class Access(unittest.TestCase):
     def test_database_needs_no_setup(self):
         redis = self.nodes.connect()
         self.assertEqual([redis("SELECT 2"), redis("SET k v")], ["OK", "OK"])
+
+    def test_node_without_a_cluster_says_so(self):
+        redis = Unfounded(type(self)).connect()
+        self.assertRegex(redis("SET k v"), "^TRYAGAIN .*dyn cluster create")
 
     def test_gateway_has_its_limit_of_connections(self):
         nodes = self.nodes

@@ -46,7 +46,6 @@ return redis.call('set', 'k', {})
 return redis.call('set', 'k', nil)
 error('mine')
 error({err = 'MINE raised'})
-return nothing
 leak = 1
 return 1 +
 return #redis.call('time')
@@ -62,7 +61,8 @@ return (pcall(cjson.encode, 0 / 0))
 return (pcall(cjson.encode, type))
 local t = cjson.decode('{"a":[1,null,"\\u00e9"]}') return {t.a[1], t.a[2] == cjson.null, t.a[3]}
 return cjson.encode(cjson.decode('[[], 12, false]'))
-return (pcall(cjson.decode, '{'))
+return {(pcall(cjson.decode, '{')), (pcall(cjson.decode, false))}
+return cjson.decode('1800000000.1428571') == 1800000000.1428571
 """
 
 # Each tries to last for ever, or to take all memory. A is a string of a megabyte.
@@ -70,6 +70,7 @@ HOGS = r"""
 while true do end
 while true do pcall(function() while true do end end) end
 return string.find(('a'):rep(200), ('a*'):rep(20) .. 'b')
+return string.match(A, '^[' .. ('b'):rep(1e5) .. 'a]*')
 return string.find(A .. A, A .. 'b', 1, true)
 local t = {} for i = 1, 9000 do t[i] = A .. i end
 local t = {A .. 1, A .. 2} for i = 3, 9000 do t[i] = t[i - 2] end table.sort(t)
@@ -80,6 +81,8 @@ local t = {} t[1] = t pcall(cjson.encode, t)
 return cjson.decode('[' .. ('0,'):rep(1e6) .. '0]')
 local t = {} for i = 1, 7000 do t[i] = A end redis.pcall('hdel', 'k', unpack(t))
 """
+
+LARGE_HASH = "redis.call('del', 'k') for f = 1, 2 do redis.call('hset', 'k', f, ('a'):rep(6e5)) end"
 
 # The replies of these commands have no order, or depend on the moment.
 UNCOMPARED = ("HGETALL", "HKEYS", "HVALS", "HSCAN", "PTTL", "TTL")
@@ -188,6 +191,10 @@ class Scripts(unittest.TestCase):
             ("redis.pcall('flushdb')", "^UNSUPPORTED a script cannot call"),
             ("redis.pcall('eval', 'return 1', 0)", "^UNSUPPORTED a script cannot call"),
             ("redis.pcall('set', 'k', ('a'):rep(2e6))", "^LIMIT .*value_bytes_max"),
+            ("pcall(function() redis.log(1, 'a') end)", "^UNSUPPORTED .*'log'"),
+            ("pcall(function() cmsgpack.pack(1) end)", "^UNSUPPORTED .*'cmsgpack'"),
+            ("error(cjson.null)", "^ERR"),
+            (LARGE_HASH, "^LIMIT .*value_bytes_max"),
             ("return {map = {a = 1}}", "^UNSUPPORTED .*'map'"),
             ("--" + "a" * 70_000, "^LIMIT .*64 KiB"),
             ("return " + "(" * 30_000, "^ERR Error compiling"),
@@ -206,12 +213,12 @@ class Scripts(unittest.TestCase):
     def test_script_reaches_nothing_else(self):
         names = "_G os io debug require load loadstring dofile getfenv setfenv coroutine print"
         for name in names.split():
-            self.assertIn("nonexistent global", self.port("EVAL", f"return {name}", 0))
-        for table in "string", "math", "table", "cjson", "getmetatable('')":
+            self.assertRegex(self.port("EVAL", f"return {name}", 0), f"^UNSUPPORTED .*'{name}'")
+        for table in "string", "math", "table", "cjson", "getmetatable('')", "getmetatable(redis)":
             self.assertIn("readonly", self.port("EVAL", f"rawset({table}, 'a', 1)", 0))
         self.assertIn("readonly", self.port("EVAL", "getmetatable('').__index.a = 1", 0))
         self.port("EVAL", "redis.a = 1", 0)
-        self.assertIsNone(self.port("EVAL", "return redis.a", 0))
+        self.assertIsNone(self.port("EVAL", "return rawget(redis, 'a')", 0))
         draws = set()
         for _ in range(3):
             self.port("EVAL", "math.randomseed(1)", 0)

@@ -111,9 +111,13 @@ pub(super) struct Hosts {
 
 impl Hosts {
     /// The given names, or else those of the `old` certificate, if it can be read, and the added.
-    pub(super) fn or_those_of(self, old: Option<String>) -> Vec<String> {
+    pub(super) fn or_those_of(self, old: Option<String>) -> Result<Vec<String>, CliError> {
         if !self.names.is_empty() {
-            return self.names;
+            return Ok(self.names);
+        }
+        if old.is_none() && !self.add_host.is_empty() {
+            let text = "--add-host finds no certificate: correct the name or --out, or use --host";
+            return Err(CliError::Usage(text.into()));
         }
         let mut names = old.and_then(|pem| hosts_of(&pem).ok()).unwrap_or_default();
         if !names.is_empty() {
@@ -124,7 +128,7 @@ impl Hosts {
                 names.push(added);
             }
         }
-        names
+        Ok(names)
     }
 }
 
@@ -222,7 +226,7 @@ impl Node {
             _ => vec![self.id],
         };
         let ids = node_ids(self.id, &first, count.unwrap_or(first.len()))?;
-        let hosts = self.hosts.or_those_of(old.clone());
+        let hosts = self.hosts.or_those_of(old.clone())?;
         let [certificates, keys] = issue_nodes(&ca, &ids, &hosts, self.issue.validity(2 * 365))?;
         let ca_copy = self.out.join("ca.pem");
         let trusted_before = ca_copy.exists().then(|| files::read_text(&ca_copy)).transpose()?;

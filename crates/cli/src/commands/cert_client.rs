@@ -73,7 +73,7 @@ impl Client {
             Some(file) => file.seeds.clone(),
             None => return Err(self.lacks("--seed HOST:PORT")),
         };
-        let hosts = self.hosts.or_those_of(old.as_ref().map(|file| file.certificate.clone()));
+        let hosts = self.hosts.or_those_of(old.as_ref().map(|file| file.certificate.clone()))?;
         let issued = ca.issue_for(&name, &hosts, self.issue.validity(2 * 365))?;
         crate::issued::note(&name);
         // An authority that the former file does not know belongs to a new cluster.

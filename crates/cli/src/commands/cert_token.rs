@@ -47,7 +47,8 @@ pub(super) struct Token {
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
     /// Days until the token expires, or a time such as 12h
-    #[arg(long, value_name = "DAYS", default_value = "30", value_parser = |text: &str| parse_days(text, Duration::from_secs(1), 3650))]
+    #[arg(long, value_name = "DAYS", default_value = "30",
+        value_parser = |text: &str| parse_days(text, Duration::from_secs(1), 3650))]
     days: Duration,
 }
 

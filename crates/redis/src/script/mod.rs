@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
-use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Value, VmState};
+use mlua::{BString, Function, Lua, LuaOptions, MultiValue, StdLib, Value, VmState};
 
 use crate::command::{Command, parse};
 use crate::operation::{Operation, Script};
@@ -63,10 +63,13 @@ impl Interpreter {
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude");
         let encode = lua.create_function(json::encode)?;
         let decode = lua.create_function(json::decode)?;
-        let refuse = lua.create_function(|_, why: String| -> mlua::Result<()> {
-            Err(Refusal(beyond_limit(why)).into())
-        })?;
-        let start = prelude.call((encode, decode, Value::NULL, refuse))?;
+        let refuser = |code| {
+            lua.create_function(move |_, why: BString| -> mlua::Result<()> {
+                Err(Refusal(Reply::Error(code, why.to_string())).into())
+            })
+        };
+        let start =
+            prelude.call((encode, decode, Value::NULL, refuser(LIMIT)?, refuser(UNSUPPORTED)?))?;
         lua.set_interrupt(|lua| {
             let clock = lua.app_data_ref::<Clock>();
             clock.map_or(Ok(()), |clock| clock.check()).map(|()| VmState::Continue)

@@ -1,9 +1,9 @@
 -- Makes the globals of scripts, and returns the function that runs one.
 -- All that two scripts share is frozen, so none can leave anything for another.
-local encode, decode, null, refuse = ...
+local encode, decode, null, beyond_limit, unsupported = ...
 
--- The most steps of a search for plain text, which cannot be interrupted.
-local SEARCH_STEPS_MAX = 2 ^ 28
+-- The length of a text times that of a pattern. So many steps can pass without an interrupt.
+local SEARCH_STEPS_MAX = 2 ^ 25
 
 local find, sort, freeze, randomseed = string.find, table.sort, table.freeze, math.randomseed
 
@@ -18,7 +18,8 @@ end
 
 -- Errors from the gateway are refusals. They and a lack of memory end the script in any case.
 local function unless_fatal(is_done, first, ...)
-    if not is_done and (type(first) == "userdata" or first == "not enough memory") then
+    local is_refusal = type(first) == "userdata" and first ~= null
+    if not is_done and (is_refusal or first == "not enough memory") then
         error(first, 0)
     end
     return is_done, first, ...
@@ -47,13 +48,14 @@ local globals = only(_G, [[_VERSION assert error getmetatable ipairs next pairs 
 globals.math = freeze(only(math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp
     huge ldexp log log10 max min modf pi pow rad random randomseed sin sinh sqrt tan tanh]]))
 
-globals.string = only(string, "byte char format gmatch gsub len lower match rep reverse sub upper")
-function globals.string.find(text, pattern, ...)
-    local length = string.len(pattern)
-    if (string.len(text) - length) * length > SEARCH_STEPS_MAX then
-        refuse("the script searches a long text for another long one, which takes too long")
+globals.string = only(string, "byte char format len lower rep reverse sub upper")
+for name, search in pairs(only(string, "find gmatch gsub match")) do
+    globals.string[name] = function(text, pattern, ...)
+        if string.len(text) * string.len(pattern) > SEARCH_STEPS_MAX then
+            beyond_limit("the script's pattern is too long for so long a text: shorten one")
+        end
+        return search(text, pattern, ...)
     end
-    return find(text, pattern, ...)
 end
 getmetatable("").__index = freeze(globals.string)
 freeze(getmetatable(""))
@@ -77,16 +79,19 @@ end
 globals.cjson = freeze({
     encode = raising(encode),
     decode = raising(function(text)
-        return decode(tostring(text))
+        assert(type(text) == "string" or type(text) == "number", "cjson.decode needs a string")
+        return decode(text)
     end),
     null = null,
 })
 
-freeze(setmetatable(globals, freeze({
+-- Redis may have that name, so a script must not catch the error and go on without it.
+local refuses_others = freeze({
     __index = function(_, name)
-        error("Script attempted to access nonexistent global variable '" .. name .. "'", 2)
+        unsupported(string.format("the script uses '%.64s', which dynkv lacks", tostring(name)))
     end,
-})))
+})
+freeze(setmetatable(globals, refuses_others))
 local inherits = freeze({ __index = globals })
 
 -- Like Redis, it puts ERR before a text of one word.
@@ -120,7 +125,7 @@ return function(script, command, keys, arguments, seed)
         return reply
     end
     randomseed(seed)
-    local own = { KEYS = keys, ARGV = arguments, redis = redis }
+    local own = { KEYS = keys, ARGV = arguments, redis = setmetatable(redis, refuses_others) }
     local is_done, value = unless_fatal(pcall(setfenv(script, freeze(setmetatable(own, inherits)))))
     if is_done then
         return true, value

@@ -79,6 +79,9 @@ fn init_says_what_existing_hosts_do_not_get() {
     let certificates = fs::read_to_string(dir.path().join("shop/db1/db1.pem")).unwrap();
     let hosts = hosts_of(&certificates).unwrap().join(" ").to_lowercase();
     assert_eq!(hosts, "db1.test all.test more.test");
+    let slip = more.replace("--out shop/db1", "--out shop/db");
+    run(command(DYN, dir.path()).current_dir(dir.path()).args(slip.split(' '))).fails(2, "--out");
+    init(dir.path(), "shop db3.test --redis-port 7480").fails(2, "HTTPS has that port");
     let with_redis = init(dir.path(), "shop db2.test db3.test --redis-port 6379").stderr;
     assert!(with_redis.contains("keeps its own redis"), "{with_redis}");
     assert!(

@@ -93,6 +93,9 @@ fn is_like_a_host(name: &str, hosts: &[HostSpec]) -> bool {
 
 impl Init {
     pub(super) fn run(self) -> Result<Exit, CliError> {
+        if self.redis_port == Some(self.http_port) {
+            return Err(CliError::Usage("HTTPS has that port: choose another --redis-port".into()));
+        }
         let out = self.out.clone().unwrap_or_else(|| self.name.clone().into());
         let mut hosts = parse_hosts(&self.hosts, self.port, self.cores, &out)?;
         let (ca_folder, cluster_file) = (out.join(CA_FOLDER), out.join(CLUSTER_FILE));
