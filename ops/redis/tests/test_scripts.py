@@ -95,12 +95,14 @@ def comparable(reply):
         return list(map(comparable, reply))
     if isinstance(reply, Error):
         return Error, reply if reply.startswith("MINE") and "raised" not in reply else reply[:4]
-    return type(reply), reply
+    # Lua rounds this number up to 2^63, whose conversion C leaves open. x86 makes it negative.
+    return type(reply), -(2**63) if reply == 2**63 - 1 else reply
 
 
 def random_script(rng):
     """Commands for one key, of which some depend on the reply before them."""
-    arguments, lines = [], ["local all, last = {}"]
+    arguments = []
+    lines = ["local all, last = {}"]
     left_out = UNCOMPARED + NOT_IN_SCRIPTS
     commands = [it.split() for it in COMMANDS.split(",") if it.split()[0] not in left_out]
     for step in range(rng.randint(1, 8)):

@@ -5,7 +5,7 @@ local encode, decode, null, beyond_limit, unsupported = ...
 -- The length of a text times that of a pattern. So many steps can pass without an interrupt.
 local SEARCH_STEPS_MAX = 2 ^ 25
 
-local find, sort, freeze, randomseed = string.find, table.sort, table.freeze, math.randomseed
+local freeze = table.freeze
 
 -- Removes all that Lua 5.1 lacks. Some of it could not be interrupted.
 local function only(library, names)
@@ -63,7 +63,7 @@ freeze(getmetatable(""))
 globals.table = only(table, "concat foreach foreachi getn insert maxn remove")
 function globals.table.sort(items, is_less)
     -- Only a function of Lua can be interrupted.
-    sort(items, function(one, other)
+    table.sort(items, function(one, other)
         if is_less then
             return is_less(one, other)
         end
@@ -97,7 +97,7 @@ local inherits = freeze({ __index = globals })
 -- Like Redis, it puts ERR before a text of one word.
 local function error_reply(text)
     text = string.gsub(text, "^-", "")
-    return { err = if find(text, " ", 1, true) then text else "ERR " .. text }
+    return { err = if string.find(text, " ", 1, true) then text else "ERR " .. text }
 end
 
 local function status_reply(text)
@@ -124,7 +124,7 @@ return function(script, command, keys, arguments, seed)
         end
         return reply
     end
-    randomseed(seed)
+    math.randomseed(seed)
     local own = { KEYS = keys, ARGV = arguments, redis = setmetatable(redis, refuses_others) }
     local is_done, value = unless_fatal(pcall(setfenv(script, freeze(setmetatable(own, inherits)))))
     if is_done then

@@ -68,7 +68,8 @@ for locks in client, other:
     lock.release()
     same(rival.acquire(blocking=False), True)
 
-storage, limit = limits.storage.storage_from_string(url), limits.parse("2/day")
+storage = limits.storage.storage_from_string(url)
+limit = limits.parse("2/day")
 limiter = limits.strategies.FixedWindowRateLimiter(storage)
 same([limiter.hit(limit) for _ in range(3)], [True, True, False])
 same(limiter.get_window_stats(limit).remaining, 0)
