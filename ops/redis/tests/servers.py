@@ -199,11 +199,8 @@ def exchange(wire, key, commands):
 def failure(replies):
     """Returns "TRYAGAIN" or "UNKNOWN", or None if no reply is an error."""
     words = {reply.split()[0] for reply in replies if isinstance(reply, Error)}
-    # A script says LOADING in place of TRYAGAIN.
-    assert words <= {"LOADING", "TRYAGAIN", "UNKNOWN"}, replies
-    if "UNKNOWN" in words:
-        return "UNKNOWN"
-    return "TRYAGAIN" if words else None
+    assert words <= {"TRYAGAIN", "UNKNOWN"}, replies
+    return "UNKNOWN" if "UNKNOWN" in words else next(iter(words), None)
 
 
 def until(check):

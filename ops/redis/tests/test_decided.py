@@ -16,7 +16,7 @@ from functools import partial
 
 from busy import break_in_chain, call, number
 from judge import DecidedJudge, attempt
-from servers import Cluster, Dev, Error, Gateways, Servers, failure, until
+from servers import Cluster, Dev, Error, Gateways, Servers, until
 from test_busy import (
     COUNTER,
     DELETED_COUNTER,
@@ -39,6 +39,7 @@ ANSWERS_MIN = 5
 SHIFT_S = 0.5
 MOVE_S_MAX = 300
 COLLECTORS_SHARE = 0.15
+CONNECTION_ENDED = Error("UNKNOWN the connection has ended")
 KEYS = (f"decided{it}" for it in itertools.count())
 
 
@@ -110,7 +111,7 @@ class Client:
                 return work()
         except ConnectionError, ssl.SSLError:
             self.wire = None
-        return Error("UNKNOWN the connection has ended")
+        return CONNECTION_ENDED
 
 
 class Load:
@@ -250,8 +251,12 @@ class Run:
 def run_script(client, script, key, argument):
     client.send("EVAL", script, 1, key, argument)
     reply = client.reply()
-    word = failure([reply])
-    return None if word == "TRYAGAIN" else Run(reply, not word, time.monotonic())
+    if not isinstance(reply, Error):
+        return Run(reply, True, time.monotonic())
+    if reply.startswith("LOADING"):
+        return None
+    assert reply == CONNECTION_ENDED, reply
+    return Run(reply, False, time.monotonic())
 
 
 class Scripted(Load):
