@@ -14,6 +14,7 @@ use crate::glob::Matcher;
 use crate::operation::{
     Data, Fields, Life, NEVER, NO_INTEGER, Operation, Read, Script, Value, integer,
 };
+use crate::plan::changes_type;
 use crate::reply::{OK, REPLY_BYTES_MAX, Reply, beyond_limit, bulk, error, too_long, unsupported};
 use crate::script::{self, Host};
 
@@ -200,6 +201,10 @@ impl<'a> Draft<'a> {
         let run = &mut |operation| trial.run(&[operation]).remove(0);
         let host = Host { run, now_ms: self.found.now_ms };
         let reply = script::run(script, host, &mut self.scripts_took)?;
+        if self.data.exists() && !changes_type(self) && changes_type(&trial) {
+            let why = "a script cannot turn a string into a hash, or a hash into a string";
+            return Err(unsupported(format!("{why}: delete the key before the script")));
+        }
         *self = Draft { scripts_took: self.scripts_took, ..trial };
         Ok(reply)
     }

@@ -4,6 +4,7 @@
 //! never follows a reply that has shown the content of a map.
 
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 
 use bytes::Bytes;
 use dynkv_client::proto::{COUNTER_FIELD, Lifetime};
@@ -67,6 +68,11 @@ pub(crate) fn plan(draft: &Draft<'_>, ballot: Option<u64>) -> Vec<Write> {
         (Data::Value(_), Data::Map(_)) => vec![Write::Delete, changed(draft.edits.clone())],
         (_, Data::Map(_)) => vec![changed(draft.edits.clone())],
     }
+}
+
+/// Whether the draft has another type than the key, so that a delete must precede its write.
+pub(crate) fn changes_type(draft: &Draft<'_>) -> bool {
+    discriminant(&draft.found.data) != discriminant(&draft.data) && plan(draft, None).len() > 1
 }
 
 /// `None` if the data or the lifetime must be written. Otherwise the prolongation, if there is one.

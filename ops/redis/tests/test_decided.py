@@ -287,6 +287,10 @@ class Locks(Scripted):
                 return f"two clients have the lock for {released_s - given_s:.3f} s"
         return None
 
+    def faults(self):
+        given = sum(bool(it.released_s) for calls in self.calls.values() for it in calls)
+        return super().faults() if given > len(self.calls) else [f"only {given} locks were given"]
+
 
 class Tokens(Scripted):
     TOKENS = 25

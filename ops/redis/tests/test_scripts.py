@@ -31,7 +31,12 @@ return redis.call('echo', 'a\0\255')
 return redis.call('set', KEYS[1], 'b').ok
 return type(redis.call('hget', 'k', 'f'))
 redis.call('del', 'k') return {type(redis.call('get', 'k')), redis.call('hgetall', 'k')}
-redis.call('del', 'k') redis.call('hset', 'k', 'f', 1) return redis.call('hgetall', 'k')
+return {-2 ^ 2, 2 ^ 3 ^ 2, 2 ^ -1 * 8, 7 - 2 - 1, 7 % -3, - -1, 1 .. 2 + 3 .. 4, 1e+1 - #'a-b'}
+return {1 < 2 == true, not 1 == 2, 'a' <= 'b', '2' * '3', [[a+b]] --[[ - ]] .. "\"-"}
+local n = 0 for i = 3, 1, -1 do n = n * 10 + i end return n -- it's 321
+local t = setmetatable({}, {__pow = function(_, b) return b + 1 end}) return t ^ 2
+return 1 + {}
+return `a`
 redis.call('set', 'k', 1700000000123) return redis.call('get', 'k')
 redis.call('set', 'k', -0.25) return redis.call('get', 'k')
 redis.call('pexpire', 'k', 60 * 1000) return redis.call('ttl', 'k')
@@ -81,6 +86,9 @@ local t = {} t[1] = t pcall(cjson.encode, t)
 return cjson.decode('[' .. ('0,'):rep(1e6) .. '0]')
 local t = {} for i = 1, 7000 do t[i] = A end redis.pcall('hdel', 'k', unpack(t))
 """
+# These hogs have no loop that goes round, and no call.
+STATEMENTS = "B = A .. A ", "B = D < E ", "B = -D ", "for i = D, 0 do end "
+DIGITS = "local B, D, E = 0, ('1'):rep(1e6), ('1'):rep(1e6 + 1)"
 
 LARGE_HASH = "redis.call('del', 'k') for f = 1, 2 do redis.call('hset', 'k', f, ('a'):rep(6e5)) end"
 
@@ -128,10 +136,15 @@ class Scripts(unittest.TestCase):
     def compare(self, before, script, *arguments):
         """Runs a script on both sides, and compares the reply and the key."""
         found = []
-        for side in self.port, self.redis:
+        for side in self.redis, self.port:
             side("DEL k")
             side(before)
+            types = {side("TYPE k")}
             replies = [side("EVAL", script, 1, "k", *arguments), side("TYPE k")]
+            if str(replies[0]).startswith("UNSUPPORTED a script cannot turn"):
+                self.assertEqual({replies[1]}, types)
+                self.assertEqual(types | {self.redis("TYPE k")}, {"string", "hash"})
+                return
             fields = side("HGETALL k") if replies[1] == "hash" else []
             replies += [side("GET k"), round(side("TTL k") / 500)]
             found.append((comparable(replies), dict(zip(fields[::2], fields[1::2], strict=True))))
@@ -141,6 +154,7 @@ class Scripts(unittest.TestCase):
         for script in CONVERSIONS.strip().splitlines():
             with self.subTest(script):
                 self.compare("SET k 5", script, "a")
+        self.compare("HSET k f 1", "return redis.call('hgetall', 'k')")
 
     def test_random_scripts(self):
         compared = 0
@@ -196,6 +210,7 @@ class Scripts(unittest.TestCase):
             ("pcall(function() redis.log(1, 'a') end)", "^UNSUPPORTED .*'log'"),
             ("pcall(function() cmsgpack.pack(1) end)", "^UNSUPPORTED .*'cmsgpack'"),
             ("error(cjson.null)", "^ERR"),
+            ("redis.call('del', 'k') redis.call('hset', 'k', 'f', 1)", "^UNSUPPORTED .*cannot turn"),
             (LARGE_HASH, "^LIMIT .*value_bytes_max"),
             ("return {map = {a = 1}}", "^UNSUPPORTED .*'map'"),
             ("--" + "a" * 70_000, "^LIMIT .*64 KiB"),
@@ -208,8 +223,9 @@ class Scripts(unittest.TestCase):
         self.assertRegex(self.port("EVAL", "redis.call('get', 'k')", 0), "^UNSUPPORTED")
 
     def test_every_script_ends(self):
-        for script in HOGS.strip().splitlines():
-            with self.subTest(script):
+        straight = [f"{DIGITS} {it * (60_000 // len(it))} error()" for it in STATEMENTS]
+        for script in *HOGS.strip().splitlines(), *straight:
+            with self.subTest(script[:100]):
                 self.assert_changes_nothing(f"local A = ('a'):rep(1e6) {script}", "^LIMIT")
 
     def test_script_reaches_nothing_else(self):

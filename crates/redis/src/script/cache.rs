@@ -8,6 +8,7 @@ use quick_cache::sync::Cache;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::Host;
+use super::checks::with_checks;
 use crate::command::{Command, Keyed, Scripting, Source};
 use crate::operation::{Operation, Script};
 use crate::reply::{Reply, WORD_BYTES, beyond_limit, bulk, error};
@@ -80,7 +81,7 @@ impl Scripts {
 }
 
 /// The only source of bytecode. The interpreter trusts it, so no client may send any.
-pub(super) fn compile(text: &[u8]) -> Result<Bytes, Reply> {
-    let compiled = Compiler::new().compile(text);
+fn compile(text: &[u8]) -> Result<Bytes, Reply> {
+    let compiled = Compiler::new().compile(with_checks(text)?);
     compiled.map(Bytes::from).map_err(|why| error(format!("Error compiling script: {why}")))
 }

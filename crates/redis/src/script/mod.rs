@@ -4,6 +4,7 @@
 
 mod budget;
 pub(crate) mod cache;
+mod checks;
 mod json;
 mod values;
 

@@ -85,6 +85,13 @@ globals.cjson = freeze({
     null = null,
 })
 
+-- Each call of this metamethod checks the time: see checks.rs.
+globals.__dynkv_check = freeze(setmetatable({}, freeze({
+    __pow = function(_, operand)
+        return operand
+    end,
+})))
+
 -- Redis may have that name, so a script must not catch the error and go on without it.
 local refuses_others = freeze({
     __index = function(_, name)
