@@ -25,7 +25,7 @@ pub enum Right<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{peer} may not do this: it needs {needed}; have one issued with `dyn cert`")]
 pub struct Forbidden {
-    /// The name of the peer.
+    /// The name of the peer, with up to three of its buckets.
     pub peer: String,
     /// The role or certificate that it needs.
     pub needed: String,
@@ -71,7 +71,12 @@ impl PeerName {
     }
 
     fn forbidden(&self, needed: &str) -> Forbidden {
-        Forbidden { peer: self.to_string(), needed: needed.to_owned() }
+        let mut peer = self.to_string();
+        // A token for the Redis port has 16 buckets, which would hide the reason.
+        if let Some((at, _)) = peer.match_indices("&bucket=").nth(3) {
+            peer.replace_range(at.., "&...");
+        }
+        Forbidden { peer, needed: needed.to_owned() }
     }
 }
 
