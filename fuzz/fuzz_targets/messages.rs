@@ -29,14 +29,14 @@ const DECODERS: &[fn(&[u8])] = decoders!(
     PromisedPut Propose ProposeReply Put PutLookup PutLookupReply PutReply PutWith ReconfigAccept
     ReconfigAcceptReply ReconfigExchange ReconfigExchangeReply ReconfigJoin ReconfigJoinReply
     ReconfigPrepare ReconfigPrepareReply ReconfigReady ReconfigReadyReply Redundancy RedundancyReply
-    Refill Repair RepairReply RepairStatus RepairStatusReply ReplicaGet ReplicaGetReply ReplicaList
-    ReplicaListMany ReplicaListManyReply ReplicaListReply ReplicaPut ReplicaPutReply Restore
-    RollCall RollCallReply Scoped SetBackgroundShare SetBackgroundShareReply Snapshots
-    SnapshotsReply States StatesReply Status StatusReply StopRepair StopRepairReply StopVerify
-    StopVerifyReply StoresAside StoresAsideReply TakeSnapshot TakeTurn TakeTurnReply Touch
-    TrackEmptying TrackEmptyingReply Transfers TransfersReply TreeCompare TreeCompareReply TreeRoots
-    TreeRootsReply Trees TreesReply Verify VerifyReply VerifyStatus VerifyStatusReply View ViewReply
-    WatchPoll WatchPollReply WatchStart WatchStartReply
+    Refill Refusals RefusalsReply Repair RepairReply RepairStatus RepairStatusReply ReplicaGet
+    ReplicaGetReply ReplicaList ReplicaListMany ReplicaListManyReply ReplicaListReply ReplicaPut
+    ReplicaPutReply Restore RollCall RollCallReply Scoped SetBackgroundShare SetBackgroundShareReply
+    Snapshots SnapshotsReply States StatesReply Status StatusReply StopRepair StopRepairReply
+    StopVerify StopVerifyReply StoresAside StoresAsideReply TakeSnapshot TakeTurn TakeTurnReply
+    Touch TrackEmptying TrackEmptyingReply Transfers TransfersReply TreeCompare TreeCompareReply
+    TreeRoots TreeRootsReply Trees TreesReply Verify VerifyReply VerifyStatus VerifyStatusReply View
+    ViewReply WatchPoll WatchPollReply WatchStart WatchStartReply
 );
 
 fn decode<M: Message>(header: &[u8]) {

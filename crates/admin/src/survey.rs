@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dynkv_client::proto::{
     DiskUseReply, ExpiringCredential, HealthReply, HintsReply, Holdings, RedundancyReply,
-    TransfersReply, Warning, WarningKind,
+    RefusedCommand, TransfersReply, Warning, WarningKind,
 };
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView};
@@ -49,6 +49,8 @@ pub struct Survey {
     pub live: Live,
     /// The credentials in use that end soon.
     pub(crate) expiring: Vec<NodeAnswer<Vec<ExpiringCredential>>>,
+    /// The commands that the Redis ports have refused. Only a diagnosis asks for them.
+    pub(crate) refusals: Vec<NodeAnswer<Vec<RefusedCommand>>>,
     /// The seeds of this client that lead to no node. Only a diagnosis looks for them.
     pub(crate) silent_seeds: Vec<String>,
     /// The sizes of all buckets. Only a diagnosis asks for them.
@@ -116,6 +118,7 @@ impl Survey {
             quotas,
             snapshots,
             expiring: Vec::new(),
+            refusals: Vec::new(),
             silent_seeds: Vec::new(),
             sizes: None,
         }
@@ -129,9 +132,18 @@ impl Survey {
             let client = client.clone();
             Box::pin(async move { client.expiring(node, limit).await })
         });
+        let refusals = ask_each(client, &ids, |node| -> Question<_> {
+            let client = client.clone();
+            Box::pin(async move { client.refusals(node, limit).await })
+        });
         let sizes = Box::pin(async { timeout(limit, usage::report(client, &[])).await.ok()?.ok() });
-        let (survey, expiring, silent_seeds, sizes) =
-            tokio::join!(Box::pin(Survey::take(client)), expiring, silent_seeds(client), sizes);
-        Survey { expiring, silent_seeds, sizes, ..survey }
+        let (survey, expiring, refusals, silent_seeds, sizes) = tokio::join!(
+            Box::pin(Survey::take(client)),
+            expiring,
+            refusals,
+            silent_seeds(client),
+            sizes
+        );
+        Survey { expiring, refusals, silent_seeds, sizes, ..survey }
     }
 }

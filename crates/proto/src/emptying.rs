@@ -1,5 +1,6 @@
 //! The request by which a complete emptying stops the earlier ones.
 
+use dynkv_vclock::HybridTime;
 use serde::{Deserialize, Serialize};
 
 use crate::{Blob, array::message};
@@ -15,13 +16,15 @@ message! {
         prefix: Blob,
         /// The ticket that this node has given the run, if it has.
         ticket: Option<u64>,
+        /// Whether the run is a `FLUSHDB`. It misses keys in hints, so it overtakes only its like.
+        is_flush: bool = false,
     }
 }
 
 impl TrackEmptying {
     /// A request without a ticket.
     pub fn new(step: EmptyingStep, bucket: impl Into<String>, prefix: Blob) -> TrackEmptying {
-        TrackEmptying { step, bucket: bucket.into(), prefix, ticket: None }
+        TrackEmptying { step, bucket: bucket.into(), prefix, ticket: None, is_flush: false }
     }
 }
 
@@ -46,5 +49,7 @@ message! {
         ticket: Option<u64>,
         /// Whether a run that began later has deleted all of its keys.
         is_overtaken: bool,
+        /// At the beginning of a `FLUSHDB`: the node gives all later writes a greater timestamp.
+        time: Option<HybridTime> = None,
     }
 }

@@ -84,6 +84,7 @@ mod packed;
 mod purpose;
 mod reconfig;
 mod recovery;
+mod refusals;
 mod regions;
 mod release;
 mod removals;
@@ -184,6 +185,7 @@ pub use recovery::{
     Obstacle, Past, RECOVERY_CHANGE_KIND, Recoveries, RecoveryChange, Redundancy, RedundancyReply,
     Refill,
 };
+pub use refusals::{Refusals, RefusalsReply, RefusedCommand};
 pub use regions::{
     BUCKET_QUORUM_KIND, BucketQuorum, Quorum, REGIONS_READY_KIND, Scope, Scoped, StrictnessLost,
     are_regions_ready, has_n_changed,

@@ -16,7 +16,7 @@ use crate::reply::{REPLY_BYTES_MAX, Reply, TRY_AGAIN, too_long};
 use crate::store::{Key, time_left};
 
 /// The keys of one connection that are read or written at a time.
-const KEYS_AT_ONCE: usize = 100;
+pub(crate) const KEYS_AT_ONCE: usize = 100;
 
 /// A connection has this much memory of its own for requests, and as much for replies. It gets no
 /// more before its login.

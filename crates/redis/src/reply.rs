@@ -31,6 +31,7 @@ pub(crate) enum Reply {
 }
 
 pub(crate) const OK: Reply = Reply::Status("OK");
+pub(crate) const QUEUED: Reply = Reply::Status("QUEUED");
 
 /// Nothing was changed, and the same command may succeed later.
 pub(crate) const TRY_AGAIN: &str = "TRYAGAIN";

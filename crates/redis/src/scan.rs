@@ -1,6 +1,6 @@
-//! The commands that concern a whole bucket: `SCAN`, `KEYS`, `DBSIZE` and `FLUSHDB`.
+//! The commands that read a whole bucket: `SCAN`, `KEYS` and `DBSIZE`.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,18 +13,15 @@ use crate::command::{Keyed, Scan};
 use crate::glob;
 use crate::keyspace::Keyspace;
 use crate::operation::{Operation, Read};
-use crate::reply::{OK, Reply, TRY_AGAIN, UNKNOWN, WORD_BYTES, beyond_limit, bulk};
+use crate::reply::{Reply, TRY_AGAIN, WORD_BYTES, beyond_limit, bulk};
 use crate::store::time_left;
 
 /// The bounds for the `COUNT` of `SCAN`. Each page asks all nodes, so small ones are wasteful.
 const PAGE_KEYS_MIN: i64 = 100;
-const PAGE_KEYS_MAX: i64 = 1000;
+pub(crate) const PAGE_KEYS_MAX: i64 = 1000;
 
 /// After this time, a page ends with the keys that it has, which may be none behind deleted keys.
 const PAGE_TIME: Duration = Duration::from_millis(250);
-
-/// The buckets whose unfinished `FLUSHDB` is remembered. Beyond that, another one is forgotten.
-const FLUSHES_MAX: usize = 1024;
 
 /// The memory for cursors. Beyond it, the oldest ones are forgotten.
 const CURSOR_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -35,8 +32,6 @@ pub(crate) struct Cursors {
     places: HashMap<u64, (String, Bytes)>,
     oldest_first: VecDeque<u64>,
     bytes: usize,
-    /// For each bucket, the key at which a `FLUSHDB` has stopped.
-    flushes: BTreeMap<String, Bytes>,
 }
 
 impl Cursors {
@@ -54,15 +49,6 @@ impl Cursors {
         cursor
     }
 
-    fn note_flush(&mut self, bucket: &str, last: Option<&Bytes>) {
-        self.flushes.remove(bucket);
-        let Some(last) = last else { return };
-        if self.flushes.len() == FLUSHES_MAX {
-            self.flushes.pop_first();
-        }
-        self.flushes.insert(bucket.into(), Bytes::copy_from_slice(last));
-    }
-
     fn last_key(&self, cursor: u64, bucket: &str) -> Result<Bytes, Reply> {
         let place = self.places.get(&cursor).filter(|(of, _)| of == bucket);
         let text = "invalid cursor: it is too old, or from another gateway. Begin again with 0";
@@ -70,33 +56,16 @@ impl Cursors {
     }
 }
 
-/// A way through all keys that begins after any key, and goes on at the first one after the last.
-struct Circle {
-    start: Option<Bytes>,
-    has_wrapped: bool,
-}
-
-impl Circle {
-    fn beginning_after(start: Option<Bytes>) -> Circle {
-        Circle { has_wrapped: start.is_none(), start }
-    }
-
-    /// Takes the end of the next page; `None` is the end of the bucket.
-    fn is_closed_by(&mut self, last: Option<&Bytes>) -> bool {
-        match last {
-            None => std::mem::replace(&mut self.has_wrapped, true),
-            Some(last) => {
-                self.has_wrapped && self.start.as_ref().is_some_and(|start| last >= start)
-            }
-        }
-    }
-}
-
 /// The matching keys of a page, and the key after which the next page begins.
 type Page = (Vec<Bytes>, Option<Bytes>);
 
 impl Keyspace<'_> {
-    async fn page(&self, pattern: &[u8], after: Option<Bytes>, count: i64) -> Result<Page, Reply> {
+    pub(crate) async fn page(
+        &self,
+        pattern: &[u8],
+        after: Option<Bytes>,
+        count: i64,
+    ) -> Result<Page, Reply> {
         let left = time_left(self.allowance.deadline)?;
         let count = count.clamp(PAGE_KEYS_MIN, PAGE_KEYS_MAX) as usize;
         let list = self.guest.client().list(self.bucket).ordered().prefix(glob::prefix(pattern));
@@ -169,62 +138,11 @@ impl Keyspace<'_> {
         let size = size.ok_or_else(|| Reply::Error(TRY_AGAIN, text.into()))?;
         Ok(Reply::Integer(size.keys.try_into().unwrap_or(i64::MAX)))
     }
-
-    /// Goes once round the bucket, from the key at which the last call has stopped. So each call
-    /// makes progress, and only a call that has seen all keys itself answers `OK`.
-    pub(crate) async fn flush(&self, cursors: &Mutex<Cursors>) -> Result<Reply, Reply> {
-        let start = cursors.lock().flushes.get(self.bucket).cloned();
-        let mut circle = Circle::beginning_after(start.clone());
-        let mut after = start;
-        let mut has_deleted = false;
-        let flushed: Result<(), Reply> = async {
-            loop {
-                let (keys, last) = self.page(b"*", after.take(), PAGE_KEYS_MAX).await?;
-                let deleted = self.run_one(Keyed::each(&keys, Operation::Discard, |_| OK)).await;
-                has_deleted |=
-                    !keys.is_empty() && deleted.as_ref().err().is_none_or(Reply::may_be_done);
-                deleted?;
-                if circle.is_closed_by(last.as_ref()) {
-                    return Ok(());
-                }
-                cursors.lock().note_flush(self.bucket, last.as_ref());
-                after = last;
-            }
-        }
-        .await;
-        match flushed {
-            Ok(()) => {
-                cursors.lock().note_flush(self.bucket, None);
-                Ok(OK)
-            }
-            Err(error) if time_left(self.allowance.deadline).is_ok() => {
-                Err(if has_deleted { error.after("FLUSHDB has deleted some keys") } else { error })
-            }
-            Err(_) => Err(Reply::Error(
-                if has_deleted { UNKNOWN } else { TRY_AGAIN },
-                format!(
-                    "FLUSHDB ran out of time: repeat it at this gateway, and it continues. `dyn bucket empty {}` has no time limit",
-                    self.bucket
-                ),
-            )),
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// `$` is the end of the bucket.
-    #[test]
-    fn continued_flush_ends_only_after_all_keys() {
-        for (start, ends) in [("$", "c m $"), ("m", "t $ c m"), ("m", "$ l n"), ("m", "$ c $")] {
-            let key = |text: &'static str| (text != "$").then(|| Bytes::from(text));
-            let mut circle = Circle::beginning_after(key(start));
-            let closed = ends.split(' ').position(|end| circle.is_closed_by(key(end).as_ref()));
-            assert_eq!(closed, Some(ends.len() / 2), "{start}: {ends}");
-        }
-    }
 
     #[test]
     fn cursors_are_bounded_and_bound_to_their_bucket() {

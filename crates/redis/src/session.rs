@@ -15,12 +15,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::command::{Command, DATABASES, Login, parse};
+use crate::flush::{Flushes, flush};
 use crate::health::Health;
 use crate::keyspace::{Allowance, OWN_BYTES};
 use crate::overlap::{Answered, Claim, OPERATIONS_MAX, OWN_REPLY_BYTES, Running};
 use crate::queues::Queues;
+use crate::refusals::{Names, Refusals};
 use crate::reply::{
-    OK, Reply, TRY_AGAIN, WORD_BYTES, beyond_limit, bulk, error, time, unsupported,
+    OK, QUEUED, Reply, TRY_AGAIN, WORD_BYTES, beyond_limit, bulk, error, time, unsupported,
 };
 use crate::request::{Reader, Request, weight_of};
 use crate::scan::Cursors;
@@ -37,6 +39,9 @@ const COMMAND_TIME: Duration = Duration::from_millis(3800);
 /// The limit for a request, and for all requests of a `MULTI`.
 const REQUEST_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + 1024 * 1024;
 
+/// Stands for the name of a request that was skipped.
+const UNREAD_NAME: Bytes = Bytes::from_static(b"(unread)");
+
 /// So many reads of a pipeline may overlap.
 const READS_MAX: usize = 16;
 
@@ -45,9 +50,11 @@ const READS_MAX: usize = 16;
 pub struct Redis {
     pub(crate) queues: Queues,
     cursors: Mutex<Cursors>,
+    pub(crate) flushes: Flushes,
     overlaps: bool,
     health: Health,
     pub(crate) scripts: Scripts,
+    pub(crate) refusals: Refusals,
 }
 
 impl Redis {
@@ -69,6 +76,7 @@ impl Protocol for Redis {
             is_resp3: false,
             multi: None,
             running: Running::default(),
+            names: Names::default(),
             out: BytesMut::new(),
         };
         // An error means that the client has left, or that the listener closes the connection.
@@ -113,6 +121,7 @@ struct Session {
     multi: Option<Multi>,
     /// Always empty unless the port [overlaps](Redis::overlap) commands.
     running: Running,
+    names: Names,
     /// The replies that wait for further ones.
     out: BytesMut,
 }
@@ -145,6 +154,10 @@ impl Session {
                 self.receive(&mut reader.input, is_idle, &mut connection).await?;
                 continue;
             };
+            self.names.push(match &request {
+                Request::Words(words) => words[0].clone(),
+                _ => UNREAD_NAME,
+            });
             let (weight, ends_multi) = match &request {
                 // It needs no memory, because a refusal would leave the `MULTI` open.
                 Request::Words(words) if is_any(&words[0], ["exec", "discard"]) => (0, true),
@@ -227,6 +240,7 @@ impl Session {
                 self.send(connection).await?;
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
+            self.names.answer(&reply, &self.scope);
             reply.encode(self.is_resp3, &mut self.out);
         }
         Ok(())
@@ -253,7 +267,7 @@ impl Session {
                     other => other,
                 });
                 multi.weight += weight;
-                return Command::Answer(Reply::Status("QUEUED"));
+                return Command::Answer(QUEUED);
             }
             Err(refusal) => refusal,
         };
@@ -359,7 +373,7 @@ impl Session {
             Command::Scan(scan) => open().await?.scan(&port.cursors, scan).await,
             Command::Keys(pattern) => open().await?.keys(&pattern).await,
             Command::Size => open().await?.size().await,
-            Command::Flush => open().await?.flush(&port.cursors).await,
+            Command::Flush => flush(&self.scope, allowance).await,
             Command::Select(database) => {
                 let bucket = bucket_of(&self.user, database)?;
                 guest.check(Right::Read(&bucket))?;

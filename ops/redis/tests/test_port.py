@@ -101,6 +101,25 @@ class Keys(unittest.TestCase):
         redis("HSET slow", *(f"{'a' * 250}{number // 2}" for number in range(1000)))
         self.assertIn("too long", redis("HSCAN slow 0 MATCH", "*" + "[a]" * 125 + "b"))
 
+    def test_refusals_reach_the_log_and_the_diagnosis(self):
+        redis = self.bucket("unseen")
+        for _ in range(12):
+            redis("ZADD k 1 a")
+        for command in "CONFIG GET save", "MULTI", "GET k", f"setex k 5 {"a" * 2**21}", "EXEC":
+            redis(command)
+
+        def problems():
+            found = json.loads(self.dev.run("diag --json", (0, 7)))["problems"]
+            return [it for it in found if "in bucket 'unseen'" in it["problem"]]
+
+        until(lambda: len(problems()) == 2 and "12 times" in problems()[0]["problem"])
+        unknown, large = problems()
+        self.assertEqual([unknown["severity"], large["severity"]], ["warning", "advice"])
+        self.assertRegex(unknown["problem"], "ZADD in .* UNSUPPORTED unknown command")
+        self.assertRegex(large["problem"], "SETEX in .* 1 time, .* LIMIT .*value_bytes_max")
+        self.assertIn("dyn bucket set", large["help"])
+        self.assertRegex((self.dev.folder / "dev.log").read_text(), "has refused.*unseen.*ZADD")
+
     def test_small_commands_need_no_shared_memory(self):
         redis, uploads = self.bucket("memory"), [self.dev.connect() for _ in range(4)]
         self.assertEqual((redis("MULTI"), redis("SET k", "x" * 31_896)), ("OK", "QUEUED"))

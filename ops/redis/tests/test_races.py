@@ -4,6 +4,7 @@ import itertools
 import json
 import threading
 import time
+import re
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -261,6 +262,17 @@ class Faults(TwoGateways):
         self.nodes.resume("n3")
         for _ in range(ROUNDS):
             self.assertEqual(surely(after, "EXPIRE login 900"), 0)
+
+    def test_flush_that_waits_at_a_paused_gateway_removes_nothing(self):
+        stuck, after = self.nodes.connect("n3"), self.nodes.connect("n3")
+        self.nodes.pause("n3")
+        stuck.send("FLUSHDB")
+        stuck.close()
+        surely(self.one, "SET later v")
+        self.nodes.resume("n3")
+        log = self.nodes.folder / "n3.log"
+        until(lambda: re.search("has refused.*FLUSHDB|FLUSHDB has ended", log.read_text()))
+        self.assertEqual(surely(after, "GET later"), b"v")
 
     def test_racing_saves_outlast_a_paused_leader(self):
         def save(wire, key):

@@ -18,7 +18,8 @@ use serde::Serialize;
 
 use self::lease::Lease;
 use self::run::{Hindrance, Run};
-use self::tickets::{Stop, Tickets};
+#[doc(hidden)]
+pub use self::tickets::{Stop, Tickets};
 use crate::error::AdminError;
 use crate::nodes::{NodeAnswer, answer_time, ask_each, check_founded, member_ids};
 

@@ -36,7 +36,7 @@ pub(super) struct Run<'a> {
     pub(super) emptying: &'a Emptying,
     pub(super) client: &'a Client,
     pub(super) lease: Lease,
-    pub(super) tickets: Tickets<'a>,
+    pub(super) tickets: Tickets,
 }
 
 impl Run<'_> {

@@ -11,6 +11,7 @@ mod disks;
 mod garbage;
 mod nodes;
 mod quorums;
+mod refusals;
 mod regions;
 mod removed;
 mod settings;
@@ -184,6 +185,8 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     problems.extend(access::of_credentials(client, survey, now.as_secs()));
     problems.extend(access::of_seeds(client, survey));
+    let refusals = survey.refusals.iter().filter_map(NodeAnswer::answered);
+    problems.extend(refusals::of_refusals(refusals.flat_map(|(_, it)| it).collect()));
     problems.extend(backups::of_snapshots(&survey.snapshots));
     problems.extend(backups::of_age(survey.snapshots.last_backup_ms, now.as_millis() as u64));
     let cause = regions::explain(survey, &mut problems);

@@ -8,5 +8,6 @@ pub(crate) mod holdings;
 pub(crate) mod load;
 pub(crate) mod maintenance;
 mod redundancy;
+mod refusals;
 mod sizes;
 pub(crate) mod transfers;

@@ -26,7 +26,7 @@ use crate::{
     peers::{Peers, gossip::GossipState},
     repair::{anti_entropy::AntiEntropy, heal::Healer, hints::HintDelivery, trees::TreeUpkeep},
     replica::{Replica, hints::Hints, trees::Trees},
-    server::{Emptyings, Server},
+    server::{Emptyings, ReportedRefusals, Server},
     snapshots::SnapshotService,
     space::{DiskReport, count_partitions, follow_quotas, free_expired_values},
     support::{
@@ -149,6 +149,7 @@ fn subsystems(core: Arc<Core>, seeds: &[String]) -> Server {
         snapshots: Arc::new(SnapshotService::new(core.clone())),
         watches: Arc::new(Watches::new(core.clone())),
         emptyings: Emptyings::new(core.metrics.emptyings_forgotten.clone()),
+        refusals: ReportedRefusals::default(),
         gc,
         gossip,
         membership,

@@ -9,6 +9,7 @@ use dynkv_proto::{
     EmptyingStep, Failure, FailureCode, KEY_BYTES_MAX, TrackEmptying, TrackEmptyingReply,
     check_bucket_name,
 };
+use dynkv_vclock::HybridTime;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 
@@ -19,6 +20,7 @@ struct Run {
     ticket: u64,
     bucket: String,
     prefix: Vec<u8>,
+    is_flush: bool,
     is_overtaken: bool,
 }
 
@@ -35,12 +37,14 @@ impl Emptyings {
     }
 
     /// `random` draws a ticket, which no earlier process of this node may have given out.
+    /// `stamp` draws a timestamp, as for a write.
     pub(super) fn track(
         &self,
         request: TrackEmptying,
         random: impl FnOnce() -> u64,
+        stamp: impl FnOnce() -> HybridTime,
     ) -> Result<TrackEmptyingReply, Failure> {
-        let TrackEmptying { step, bucket, prefix, ticket, .. } = request;
+        let TrackEmptying { step, bucket, prefix, ticket, is_flush, .. } = request;
         let invalid = |message: String| Failure::not_done(FailureCode::Invalid, message);
         check_bucket_name(&bucket).map_err(|error| invalid(error.to_string()))?;
         if prefix.len() > KEY_BYTES_MAX as usize {
@@ -48,7 +52,9 @@ impl Emptyings {
         }
         let mut runs = self.runs.lock();
         let at = runs.iter().position(|run| Some(run.ticket) == ticket);
-        let is_covered = |run: &Run| run.bucket == bucket && run.prefix.starts_with(&prefix);
+        let is_covered = |run: &Run| {
+            run.bucket == bucket && run.prefix.starts_with(&prefix) && (run.is_flush || !is_flush)
+        };
         let mut reply = TrackEmptyingReply::default();
         match (step, at) {
             (EmptyingStep::Begin, _) => {
@@ -61,9 +67,11 @@ impl Emptyings {
                     ticket,
                     bucket,
                     prefix: prefix.to_vec(),
+                    is_flush,
                     is_overtaken: false,
                 });
                 reply.ticket = Some(ticket);
+                reply.time = is_flush.then(stamp);
             }
             (EmptyingStep::End, Some(at)) => {
                 runs.remove(at);
@@ -88,12 +96,13 @@ mod tests {
     use super::*;
     use EmptyingStep::{Ask, Begin, End};
 
-    /// The ticket of a run is its number.
+    /// The ticket of a run is its number. Those from 10,000 on are of a `FLUSHDB`.
     fn track(all: &Emptyings, step: EmptyingStep, keys: &str, number: u64) -> &'static str {
         let (bucket, prefix) = keys.split_once('/').unwrap();
         let mut request = TrackEmptying::new(step, bucket, prefix.to_owned().into());
         request.ticket = Some(number);
-        let reply = all.track(request, || number).unwrap();
+        request.is_flush = number >= 10_000;
+        let reply = all.track(request, || number, HybridTime::default).unwrap();
         match (reply.ticket, reply.is_overtaken) {
             (None, _) => "forgotten",
             (Some(_), false) => "running",
@@ -119,6 +128,20 @@ mod tests {
     #[test]
     fn end_of_an_unknown_run_voids_all_that_it_covers() {
         assert_eq!(after_end_of(9), "running forgotten forgotten running forgotten forgotten");
+    }
+
+    #[test]
+    fn flush_overtakes_no_other_emptying() {
+        let all = Emptyings::new(Counter::default());
+        let numbers = [1, 10_000, 10_001, 10_002, 2];
+        for number in numbers {
+            track(&all, Begin, "b/", number);
+        }
+        let states = || numbers.map(|number| track(&all, Ask, "b/", number)).join(" ");
+        track(&all, End, "b/", 10_001);
+        assert_eq!(states(), "running overtaken forgotten running running");
+        track(&all, End, "b/", 2);
+        assert_eq!(states(), "overtaken overtaken forgotten overtaken forgotten");
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod compact;
 mod emptyings;
 mod inspect_key;
 mod inspect_partition;
+mod refusals;
 mod replica;
 mod resizing;
 mod snapshots;
@@ -23,6 +24,7 @@ use dynkv_proto::{
     SetBackgroundShareReply, Status, StopRepair, StopVerify, Transfers as TransfersRequest,
     TreeCompare, TreeRoots, Verify, VerifyStatus, View, WatchPoll, WatchStart, kinds::*,
 };
+use dynkv_vclock::HybridTime;
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -30,7 +32,7 @@ use self::{
     access::{admit, check_right},
     answer::{bare, decode, inline, send, spawned},
 };
-pub(crate) use self::{emptyings::Emptyings, status::metrics};
+pub(crate) use self::{emptyings::Emptyings, refusals::ReportedRefusals, status::metrics};
 use crate::{
     coordinator::{Coordinated, Coordinator},
     core::{Core, placement::exchange, transfers::Transfers},
@@ -66,6 +68,7 @@ pub(crate) struct Server {
     pub(crate) snapshots: Arc<SnapshotService>,
     pub(crate) watches: Arc<Watches>,
     pub(crate) emptyings: Emptyings,
+    pub(crate) refusals: ReportedRefusals,
     /// When the node was started.
     pub(crate) started: Instant,
     /// Names the node in detailed logs. Otherwise it is disabled, because entering it for each
@@ -212,6 +215,9 @@ impl Server {
                 }
                 Ok(bare(reply))
             }),
+            REFUSALS, Connect => inline(frame, responder, |request| {
+                Ok(bare(self.refusals.answer(peer, request)))
+            }),
             HEALTH, Inspect => inline(frame, responder, |_: Health| {
                 let mut health = status::health(core);
                 health.warnings.extend(self.redundancy.warning());
@@ -256,7 +262,8 @@ impl Server {
             HINTS, Inspect => inline(frame, responder, |request| self.hints.list(&request)),
             TRACK_EMPTYING, Inspect => inline(frame, responder, |request: proto::TrackEmptying| {
                 check_right(peer, Right::Write(&request.bucket))?;
-                self.emptyings.track(request, || core.env.random()).map(bare)
+                let stamp = || core.replica.time_after(HybridTime::MIN, core.dating_ms(core.now()));
+                self.emptyings.track(request, || core.env.random(), stamp).map(bare)
             }),
             DRAIN_HINTS, Administer => {
                 inline(frame, responder, |request: DrainHints| {

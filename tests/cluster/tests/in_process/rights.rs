@@ -16,7 +16,7 @@ const BUCKET: &str = "b";
 
 /// The kinds of `dynkv_proto::kinds` by the right that they need.
 const RIGHTS: [(Right<'static>, &str); 6] = [
-    (Right::Connect, "VIEW STATUS CLOCK SCOPED HOLDING EXPIRING"),
+    (Right::Connect, "VIEW STATUS CLOCK SCOPED HOLDING EXPIRING REFUSALS"),
     (
         Right::Read(BUCKET),
         "GET LIST LIST_ALL LIST_MANY INSPECT_KEY WATCH_START WATCH_POLL KEY_LOAD BUCKET_SIZES",

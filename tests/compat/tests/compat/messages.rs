@@ -392,17 +392,31 @@ fn messages_keep_their_numbers_and_bytes() {
     for step in [EmptyingStep::Begin, EmptyingStep::Ask, EmptyingStep::End] {
         let mut track = TrackEmptying::new(step, "b", "p".into());
         track.ticket = Some(1);
-        message(&mut pins, &format!("TrackEmptying {step:?}"), track);
+        without(&mut pins, &format!("TrackEmptying {step:?}"), &track, &[FALSE]);
     }
+    let mut flush = TrackEmptying::new(EmptyingStep::Begin, "b", "".into());
+    flush.is_flush = true;
+    message(&mut pins, "TrackEmptying of a flush", flush);
     let mut tracked = TrackEmptyingReply::default();
     tracked.ticket = Some(1);
-    message(&mut pins, "TrackEmptyingReply", tracked);
+    without(&mut pins, "TrackEmptyingReply", &tracked, &[NULL]);
+    tracked.time = Some(HybridTime::from_u64(2));
+    message(&mut pins, "TrackEmptyingReply with a time", tracked);
     let (mut used, mut told, mut listed) =
         (ExpiringCredential::default(), Expiring::default(), ExpiringReply::default());
     (used.expiry_s, used.issued_s, used.name, used.is_token) = (2, 1, "a".into(), true);
     (told.used, listed.used) = (vec![used.clone()], vec![used]);
     message(&mut pins, "Expiring", told);
     message(&mut pins, "ExpiringReply", listed);
+    let mut refused = RefusedCommand::default();
+    (refused.gateway, refused.count, refused.latest_ms) = (1, 2, 3);
+    (refused.bucket, refused.command, refused.code) = ("b".into(), "c".into(), "d".into());
+    let mut reported = Refusals::default();
+    reported.refused = vec![refused.clone()];
+    message(&mut pins, "Refusals", reported);
+    let mut kept = RefusalsReply::default();
+    kept.refused = vec![refused];
+    message(&mut pins, "RefusalsReply", kept);
     pins.bytes("ReadPurpose::AllWrites", &ReadPurpose::AllWrites.to_body());
     pins.bytes("ReadPurpose::BeforePut", &ReadPurpose::BeforePut.to_body());
     pins.bytes("ReadPurpose::BeforeDelete", &ReadPurpose::BeforeDelete.to_body());
