@@ -17,9 +17,10 @@ class Program(unittest.TestCase):
 
     def test_with_tls(self):
         cluster = Cluster(self)
-        # With this token, a library fails if it leaves out the user.
-        token = cluster.run("cert token app --role writer --bucket app --ca ca").strip()
-        url, ca = f"rediss://app:{token}@{cluster.address()}", str(cluster.ca)
+        # The token is for the bucket `app` and its databases. Laravel's cache uses database 1.
+        rights = "--role writer --bucket app"
+        url = cluster.run(f"cert token app {rights} --redis {cluster.address()} --ca ca").strip()
+        ca = str(cluster.ca)
         self.check(REDIS_URL=url, REDIS_CA=ca, NODE_EXTRA_CA_CERTS=ca)
 
     def check_in_two_regions(self):
