@@ -41,7 +41,7 @@ pub(super) struct Token {
     #[arg(long, value_name = "BUCKET")]
     bucket: Vec<String>,
     /// The address of the Redis port for the URL, best with one name for all hosts
-    #[arg(long, value_name = "HOST:PORT", value_parser = check_address, requires = "bucket")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = redis_address, requires = "bucket")]
     redis: Option<String>,
     /// The folder of the authority, as `dyn cert ca` wrote it
     #[arg(long, value_name = "DIR")]
@@ -52,6 +52,10 @@ pub(super) struct Token {
     days: Duration,
 }
 
+fn redis_address(text: &str) -> Result<String, &'static str> {
+    check_address(text).map_err(|_| "write HOST:PORT, for example db.example.com:6379")
+}
+
 impl Token {
     pub(super) fn run(self) -> Result<(), CliError> {
         let ca = load_ca(&self.ca)?;
@@ -60,6 +64,11 @@ impl Token {
             let [user] = &self.bucket[..] else {
                 return Err(CliError::Usage("a URL names one bucket: give --bucket once".into()));
             };
+            if self.role == Role::Admin {
+                return Err(CliError::Usage(
+                    "Redis clients need no admin: give --role writer".into(),
+                ));
+            }
             buckets.extend(dynkv_redis::buckets_of(user));
         }
         let name = PeerName::client(ca.cluster(), &self.name, self.role)?.limited_to(buckets)?;

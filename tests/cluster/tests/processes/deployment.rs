@@ -45,6 +45,7 @@ fn init_writes_hosts_once_and_adds_later_ones() {
     init(dir.path(), "other db4.test --out shop").fails(3, "belongs to cluster shop");
     assert!(!dir.path().join("shop/db4").exists());
     assert!(!init(dir.path(), "shop db4.test,zone=b").ok().contains("cluster create"));
+    assert_eq!(hosts_of(&read("db4/db4.pem")).unwrap(), ["db4.test", "all.test"]);
     let added = read("db4/node.toml");
     for line in ["\njoin = true\n", "\nzone = \"b\"\n", "\nseeds = [\"db1.test:7400\", "] {
         assert!(added.contains(line), "{added}");

@@ -53,7 +53,8 @@ pub(super) struct Init {
     #[arg(long, value_name = "DIR", value_parser = place_parser())]
     out: Option<PathBuf>,
     /// A further name at which HTTPS and Redis clients reach the hosts, such as one name for all of
-    /// them; may be repeated. Hosts that DIR has already do not get it: stderr says how to add it
+    /// them; may be repeated. Hosts that DIR has already do not get it: stderr says how to add it.
+    /// A new host also gets the further names that all hosts in DIR have
     #[arg(long, value_name = "HOST")]
     alias: Vec<String>,
     /// The port (UDP) for nodes and `dyn`. Further nodes of a host take the following ports
@@ -144,6 +145,7 @@ impl Init {
         let (mut planned, mut groups) = (Vec::new(), Groups::default());
         let mut warnings = Vec::new();
         let written = written_hosts(&out);
+        let aliases = self.aliases(&out, &written);
         for host in &mut hosts {
             let folder = out.join(host.first.member.id.as_str());
             let configuration = folder.join("node.toml");
@@ -161,7 +163,7 @@ impl Init {
                 }
             } else {
                 warnings.extend(self.unlike_others(&out, &written, host));
-                planned.extend(self.certificates(&ca, host, &folder)?);
+                planned.extend(certificates(&ca, host, &aliases, &folder)?);
                 planned.push((folder.join("ca.pem"), trusted.clone(), Access::Public));
                 let text = self.configuration(host, &seeds, joins);
                 planned.push((configuration, text, Access::Public));
@@ -291,16 +293,34 @@ impl Init {
         warnings.into_iter().map(|warning| format!("warning: {warning}: {advice}")).collect()
     }
 
+    /// The further names of a new host: the given ones, and those that all `written` hosts have
+    /// beside their own. A client that reaches a host by a name that it lacks would refuse it.
+    fn aliases(&self, out: &Path, written: &BTreeMap<String, NodeFile>) -> Vec<String> {
+        let further = |(id, file): (&String, &NodeFile)| {
+            let own = split_address(file.advertise.as_ref()?).0.trim_matches(['[', ']']);
+            let mut names = names_in_certificate(out, id)?;
+            names.retain(|name| !name.eq_ignore_ascii_case(own));
+            Some(names)
+        };
+        let shared = written.iter().filter_map(further).reduce(|mut shared, names| {
+            shared.retain(|name| has_name(&names, name));
+            shared
+        });
+        let mut aliases = shared.unwrap_or_default();
+        aliases.retain(|name| !has_name(&self.alias, name));
+        aliases.extend_from_slice(&self.alias);
+        aliases
+    }
+
     /// A warning if hosts in `out` lack an alias, with a command for each of them.
     fn missing_aliases(&self, out: &Path) -> Option<String> {
         let path = |name: &str| quoted(&out.join(name).to_string_lossy());
         let command = |id: String| {
-            let certificate = fs::read_to_string(out.join(&id).join(format!("{id}.pem"))).ok()?;
-            let mut names = hosts_of(&certificate).ok()?;
+            let mut names = names_in_certificate(out, &id)?;
             let count = names.len();
             for alias in &self.alias {
                 let alias = alias.parse().map_or(alias.clone(), |ip: IpAddr| ip.to_string());
-                if !names.iter().any(|name| name.eq_ignore_ascii_case(&alias)) {
+                if !has_name(&names, &alias) {
                     names.push(alias);
                 }
             }
@@ -321,27 +341,6 @@ impl Init {
                  copy their folders to them:{commands}"
             )
         })
-    }
-
-    fn certificates(
-        &self,
-        ca: &CertificateAuthority,
-        host: &HostSpec,
-        folder: &Path,
-    ) -> Result<[Planned; 2], CliError> {
-        let id = host.first.member.id;
-        let [certificate, key] = ["pem", "key"].map(|end| folder.join(format!("{id}.{end}")));
-        // A key alone is left from an interrupted run, and of no use.
-        if certificate.exists() {
-            return Err(CliError::Refused(format!(
-                "nothing was written, because {} exists without node.toml: move the folder away, or give the host another id",
-                certificate.display()
-            )));
-        }
-        let names = [&[name_of(host).to_owned()], &self.alias[..]].concat();
-        let ids = node_ids(id, &[], host.nodes())?;
-        let [certificates, keys] = issue_nodes(ca, &ids, &names, Validity::days(2 * 365))?;
-        Ok([(key, keys, Access::Private), (certificate, certificates, Access::Public)])
     }
 
     /// The commented configuration file, with the settings of `host`.
@@ -435,6 +434,35 @@ impl Init {
         }
         text
     }
+}
+
+fn certificates(
+    ca: &CertificateAuthority,
+    host: &HostSpec,
+    aliases: &[String],
+    folder: &Path,
+) -> Result<[Planned; 2], CliError> {
+    let id = host.first.member.id;
+    let [certificate, key] = ["pem", "key"].map(|end| folder.join(format!("{id}.{end}")));
+    // A key alone is left from an interrupted run, and of no use.
+    if certificate.exists() {
+        return Err(CliError::Refused(format!(
+            "nothing was written, because {} exists without node.toml: move the folder away, or give the host another id",
+            certificate.display()
+        )));
+    }
+    let names = [&[name_of(host).to_owned()], aliases].concat();
+    let ids = node_ids(id, &[], host.nodes())?;
+    let [certificates, keys] = issue_nodes(ca, &ids, &names, Validity::days(2 * 365))?;
+    Ok([(key, keys, Access::Private), (certificate, certificates, Access::Public)])
+}
+
+fn names_in_certificate(out: &Path, id: &str) -> Option<Vec<String>> {
+    hosts_of(&fs::read_to_string(out.join(id).join(format!("{id}.pem"))).ok()?).ok()
+}
+
+fn has_name(names: &[String], wanted: &str) -> bool {
+    names.iter().any(|name| name.eq_ignore_ascii_case(wanted))
 }
 
 /// Whether `folder` exists, and is not known to be empty, as a new volume is.
