@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The Redis port of `dyn dev`: beside Redis, and with many keys in a command.
+"""The Redis port of `dyn dev`: beside Redis, with many keys in a command, and with scripts.
 
 ops/bench/redis_port.py [DYN]
 
@@ -8,16 +8,31 @@ Needs redis-server and the Python package redis.
 
 import argparse
 import json
+import os
 import subprocess
 import tempfile
 import time
 from collections import defaultdict
-from contextlib import ExitStack
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from statistics import median
 
 import redis
 from app_speed import KEYS, VALUE, caller, calls, measure, start, start_redis, table
 from nodes import START_S, binary
+
+LIMITER = """local hits = redis.call('incr', KEYS[1])
+if hits == 1 then redis.call('expire', KEYS[1], 600) end
+return hits"""
+REPLACER = "return redis.call('set', KEYS[1], unpack(ARGV))"
+#: Each runs until it is stopped.
+HOGS = {
+    "an empty loop": "while true do end",
+    "a pattern": "return string.find(('a'):rep(200), ('a*'):rep(20) .. 'b')",
+    "6,000 operators on 4 MB": "local a, b = ('a'):rep(4e6) while true do "
+    + "b = a..1 " * 6000
+    + "end",
+}
 
 
 def call_port(address: str) -> None:
@@ -44,6 +59,51 @@ def many_keys(address: str, rounds: int) -> None:
         print(f"{name}: {one:,.0f} µs for one key, {many:,.0f} µs for 100: {many / one:.1f} times")
 
 
+def scripts(address: str, rounds: int) -> None:
+    """Prints the time of a script, beside the command that it replaces."""
+    port = redis.Redis.from_url(f"redis://{address}")
+    large = "a" * 100_000
+    port.set("large", large)
+    for name, text, command in (
+        ("a rate limit", LIMITER, ["INCR", "hits"]),
+        ("SET XX of 100 kB", REPLACER, ["SET", "large", large, "XX"]),
+    ):
+        script = port.register_script(text)
+        plain_us, script_us = [], []
+        for _ in range(rounds * 200):
+            began = time.perf_counter()
+            port.execute_command(*command)
+            between = time.perf_counter()
+            script(command[1:2], command[2:])
+            plain_us.append((between - began) * 1e6)
+            script_us.append((time.perf_counter() - between) * 1e6)
+        print(f"{name}: {median(script_us):,.0f} µs as a script, {median(plain_us):,.0f} µs plain")
+
+
+def hogs(address: str, rounds: int) -> None:
+    """Prints the longest GET beside endless scripts. Each thread of the gateway has a reader."""
+    ports = [redis.Redis.from_url(f"redis://{address}") for _ in range(2 * (os.cpu_count() or 1))]
+    for port in ports:
+        port.ping()
+
+    def read(port: redis.Redis, until: float) -> float:
+        longest = 0.0
+        while (began := time.perf_counter()) < until:
+            port.get("k1")
+            longest = max(longest, time.perf_counter() - began)
+            time.sleep(0.002)
+        return longest
+
+    for name, script in HOGS.items():
+        until = time.perf_counter() + rounds
+        with ThreadPoolExecutor(len(ports)) as pool:
+            readers = [pool.submit(read, port, until) for port in ports[1:]]
+            while time.perf_counter() < until:
+                with suppress(redis.ResponseError):
+                    ports[0].eval(script, 1, "hog")
+        print(f"beside {name}: a GET takes up to {max(it.result() for it in readers) * 1e3:.0f} ms")
+
+
 def main() -> None:
     """Runs the benchmark."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -60,6 +120,8 @@ def main() -> None:
             process.submit(measure, "put", 0, START_S).result()
         table(sides, ["put", "get"], args.rounds, "Redis")
         many_keys(ready["redis"], args.rounds)
+        scripts(ready["redis"], args.rounds)
+        hogs(ready["redis"], args.rounds)
 
 
 if __name__ == "__main__":
