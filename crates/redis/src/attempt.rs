@@ -1,10 +1,15 @@
 //! One read and one write for the jobs that wait for a key.
 
+use std::sync::LazyLock;
+
+use crate::found::Found;
 use crate::job::{Job, check_after_read, operations};
 use crate::operation::Operation;
 use crate::plan::{Write, plan};
-use crate::sharing::run_first_jobs;
-use crate::store::{Failure, Key};
+use crate::reply::Reply;
+use crate::script::on_thread;
+use crate::sharing::{Ran, run_first_jobs};
+use crate::store::{Failure, Key, STEP_TIME_MIN};
 use crate::turn::Reading;
 
 /// Reads the key, runs the jobs, and writes the result. Leaves the unanswered jobs in `batch`. All
@@ -19,12 +24,36 @@ pub(crate) async fn attempt(key: &Key<'_>, batch: &mut Vec<Job>) -> Result<(), F
     if !check_after_read(batch, key, &reading.read, &found).await {
         return Ok(());
     }
-    let (draft, replies) = run_first_jobs(&found, key.rules(&found), &operations(batch));
+    let is_script = |operation: &Operation| matches!(operation, Operation::Script(_));
+    let (draft, replies) = if batch.iter().flat_map(|job| &job.operations).any(is_script) {
+        Box::pin(run_with_scripts(key, &found, batch)).await.map_err(Failure::Other)?
+    } else {
+        run_first_jobs(&found, key.rules(&found), &operations(batch))
+    };
     let written = reading.carry_out(&draft).await?;
     for (job, replies) in batch.drain(..replies.len()).zip(replies) {
         job.answer(replies, &draft, &written);
     }
     Ok(())
+}
+
+/// Runs the first jobs on the thread of the scripts.
+async fn run_with_scripts<'a>(
+    key: &Key<'_>,
+    found: &'a Found,
+    batch: &[Job],
+) -> Result<Ran<'a>, Reply> {
+    static IN_TRANSIT: LazyLock<Found> = LazyLock::new(|| Found::absent(0));
+    let rules = key.rules(found);
+    let copy = found.clone();
+    let jobs = Vec::from_iter(batch.iter().map(|job| job.operations.clone()));
+    let run = move || {
+        let jobs = Vec::from_iter(jobs.iter().map(Vec::as_slice));
+        let (draft, replies) = run_first_jobs(&copy, rules, &jobs);
+        (draft.with_found(&IN_TRANSIT), replies)
+    };
+    let (draft, replies) = on_thread(key.deadline - STEP_TIME_MIN, run).await?;
+    Ok((draft.with_found(found), replies))
 }
 
 /// Decided jobs need a ballot. Blind ones take a turn only for the order of a healthy cluster. With

@@ -94,6 +94,11 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// The same draft with another `found`, so that it can pass between threads.
+    pub(crate) fn with_found(self, found: &Found) -> Draft<'_> {
+        Draft { found, ..self }
+    }
+
     /// Returns a reply for each operation.
     pub(crate) fn run(&mut self, operations: &[Operation]) -> Vec<Reply> {
         let mut weight = 0;
@@ -197,10 +202,14 @@ impl<'a> Draft<'a> {
         if !self.rules.has_safety {
             return Err(unsupported("scripts need a feature: run `dyn cluster enable safety`"));
         }
-        let mut trial = self.clone();
-        let run = &mut |operation| trial.run(&[operation]).remove(0);
-        let host = Host { run, now_ms: self.found.now_ms };
-        let reply = script::run(script, host, &mut self.scripts_took)?;
+        // The copy is made by the first command, so that it counts as time of the script.
+        let mut trial = None;
+        let run = &mut |it| trial.get_or_insert_with(|| self.clone()).run(&[it]).remove(0);
+        let mut took = self.scripts_took;
+        let reply = script::run(script, Host { run, now_ms: self.found.now_ms }, &mut took);
+        self.scripts_took = took;
+        let reply = reply?;
+        let Some(trial) = trial else { return Ok(reply) };
         if self.data.exists() && !changes_type(self) && changes_type(&trial) {
             let why = "a script cannot turn a string into a hash, or a hash into a string";
             return Err(unsupported(format!("{why}: delete the key before the script")));

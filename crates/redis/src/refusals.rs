@@ -124,7 +124,9 @@ impl List {
             let RefusedCommand { bucket, command, code, reason, count, .. } = &kind.refused;
             if kind.logged.is_none_or(|(logged, at)| logged < *count && at.elapsed() >= LOG_PERIOD)
             {
-                tracing::warn!(bucket, command, count, code, reason, "the Redis port has refused");
+                // The log leaves out equal messages, whatever their fields.
+                let text = format!("the Redis port has refused {command} in bucket {bucket:?}");
+                tracing::warn!(count, reason, "{text} with {code}");
                 kind.logged = Some((*count, Instant::now()));
             }
         }
@@ -145,19 +147,24 @@ impl Names {
         self.unanswered.push_back(name);
     }
 
-    /// Takes the next reply of the connection, and notes its refusals.
-    pub(crate) fn answer(&mut self, reply: &Reply, scope: &Scope) {
+    /// Takes the next reply of the connection, and notes its refusals. Returns the reply to send.
+    pub(crate) fn answer(&mut self, reply: Reply, scope: &Scope) -> Reply {
         let name = self.unanswered.pop_front().expect("each reply has its request");
-        if *reply == QUEUED {
-            return self.queued.push(name);
+        if reply == QUEUED {
+            self.queued.push(name);
+            return reply;
         }
-        note_refusal(scope, &name, reply);
+        note_refusal(scope, &name, &reply);
         // Any other reply ends or aborts a `MULTI`.
         if !self.queued.is_empty() && !name.eq_ignore_ascii_case(b"multi") {
             let queued = std::mem::take(&mut self.queued);
-            let Reply::Array(replies) = reply else { return };
-            queued.iter().zip(replies).for_each(|(name, reply)| note_refusal(scope, name, reply));
+            if let Reply::Array(replies) = &reply {
+                queued.iter().zip(replies).for_each(|(name, it)| note_refusal(scope, name, it));
+            }
         }
+        // phpredis takes any error of it for an empty set, so Laravel would seem to flush a tag.
+        let is_hidden = reply.code() == Some(UNSUPPORTED) && name.eq_ignore_ascii_case(b"zscan");
+        if is_hidden { Reply::Hangup } else { reply }
     }
 }
 

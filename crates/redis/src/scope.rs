@@ -10,7 +10,7 @@ use crate::buckets;
 use crate::command::{Command, Keyed, Scripting};
 use crate::keyspace::{Allowance, Keyspace};
 use crate::reply::{REPLY_BYTES_MAX, Reply, TRY_AGAIN, UNKNOWN};
-use crate::session::Redis;
+use crate::session::{COMMAND_TIME, Redis};
 use crate::store::now_ms;
 
 /// The login and the bucket of a connection. They change only while no command runs.
@@ -92,10 +92,9 @@ impl Scope {
         if let Err(denied) = self.guest.check(Right::Write(&self.bucket)) {
             return Command::Answer(denied.into());
         }
-        let prepared = self.port.scripts.prepare(command, now_ms(self.guest.client()));
-        // A pipeline of slow scripts must not keep the other connections waiting.
-        tokio::task::yield_now().await;
-        prepared.unwrap_or_else(Command::Answer)
+        let now_ms = now_ms(self.guest.client());
+        let prepared = self.port.scripts.prepare(command, now_ms, Instant::now() + COMMAND_TIME);
+        prepared.await.unwrap_or_else(Command::Answer)
     }
 
     /// Runs commands that name keys, or whose reply is known. They share the read and the write of

@@ -34,7 +34,7 @@ use crate::store::now_ms;
 const DEFAULT_BUCKET: &str = "redis";
 
 /// Each command is answered within 4 s, because redis-py gives up after 5 s.
-const COMMAND_TIME: Duration = Duration::from_millis(3800);
+pub(crate) const COMMAND_TIME: Duration = Duration::from_millis(3800);
 
 /// The limit for a request, and for all requests of a `MULTI`.
 const REQUEST_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + 1024 * 1024;
@@ -169,7 +169,8 @@ impl Session {
             }
             let (mut command, is_last) = admit(request, access);
             if let Ok(Command::Scripting(scripting)) = command {
-                command = Ok(self.scope.prepare(scripting).await);
+                // Boxed, so that an idle connection does not keep the room for it.
+                command = Ok(Box::pin(self.scope.prepare(scripting)).await);
             }
             self.multi.take_if(|_| ends_multi && command.is_err());
             let command = self.queue(command, weight);
@@ -236,11 +237,11 @@ impl Session {
         connection: &mut Connection,
     ) -> io::Result<()> {
         for reply in replies {
+            let reply = self.names.answer(reply, &self.scope);
             if reply == Reply::Hangup {
                 self.send(connection).await?;
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
-            self.names.answer(&reply, &self.scope);
             reply.encode(self.is_resp3, &mut self.out);
         }
         Ok(())
@@ -376,10 +377,11 @@ impl Session {
             Command::Flush => flush(&self.scope, allowance).await,
             Command::Select(database) => {
                 let bucket = bucket_of(&self.user, database)?;
-                guest.check(Right::Read(&bucket))?;
+                let checked = guest.check(Right::Read(&bucket));
+                // ioredis ignores a refusal, and must not go on in the former database.
                 Arc::make_mut(&mut self.scope).bucket = bucket;
                 self.database = database;
-                Ok(OK)
+                Ok(checked.map(|()| OK)?)
             }
             Command::Auth(login) => self.log_in(login),
             Command::Hello { is_resp3, login } => {

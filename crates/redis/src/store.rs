@@ -18,7 +18,7 @@ use crate::plan::{Change, Rank};
 use crate::reply::{LIMIT, Reply, TRY_AGAIN, UNKNOWN, UNSUPPORTED};
 
 /// No step of a command begins with less time, because its outcome would likely be unknown.
-const STEP_TIME_MIN: Duration = Duration::from_millis(500);
+pub(crate) const STEP_TIME_MIN: Duration = Duration::from_millis(500);
 
 /// Returns the time for a further step of a command.
 pub(crate) fn time_left(deadline: Instant) -> Result<Duration, Reply> {

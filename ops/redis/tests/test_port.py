@@ -105,8 +105,9 @@ class Keys(unittest.TestCase):
         redis = self.bucket("unseen")
         for _ in range(12):
             redis("ZADD k 1 a")
-        for command in "CONFIG GET save", "MULTI", "GET k", f"setex k 5 {"a" * 2**21}", "EXEC":
+        for command in "CONFIG GET save", "MULTI", "GET k", f"setex k 5 {'a' * 2**21}", "EXEC":
             redis(command)
+        self.assertRaises(ConnectionError, self.bucket("tags"), "ZSCAN tag 0")
 
         def problems():
             found = json.loads(self.dev.run("diag --json", (0, 7)))["problems"]
@@ -118,7 +119,7 @@ class Keys(unittest.TestCase):
         self.assertRegex(unknown["problem"], "ZADD in .* UNSUPPORTED unknown command")
         self.assertRegex(large["problem"], "SETEX in .* 1 time, .* LIMIT .*value_bytes_max")
         self.assertIn("dyn bucket set", large["help"])
-        self.assertRegex((self.dev.folder / "dev.log").read_text(), "has refused.*unseen.*ZADD")
+        self.assertRegex((self.dev.folder / "dev.log").read_text(), "has refused ZADD .*unseen")
 
     def test_small_commands_need_no_shared_memory(self):
         redis, uploads = self.bucket("memory"), [self.dev.connect() for _ in range(4)]
@@ -182,6 +183,8 @@ class Access(unittest.TestCase):
             (["EVAL", "redis.call('set', KEYS[1], 1)", 1, "k"], "NOPERM"),
             (["EVAL", "return 1", 0], "NOPERM"),
             (["SELECT 1"], "NOPERM"),
+            (["GET k"], "NOPERM"),
+            (["SELECT 0"], "OK"),
             (["AUTH app", second], "OK"),
             *[([it], "NOPERM") for it in ("GET k", "KEYS *", "SCAN 0", "PING")],
             (["SELECT 1"], "OK"),

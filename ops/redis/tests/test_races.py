@@ -2,9 +2,9 @@
 
 import itertools
 import json
+import re
 import threading
 import time
-import re
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 

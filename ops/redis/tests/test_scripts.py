@@ -36,6 +36,7 @@ return {1 < 2 == true, not 1 == 2, 'a' <= 'b', '2' * '3', [[a+b]] --[[ - ]] .. "
 local n = 0 for i = 3, 1, -1 do n = n * 10 + i end return n -- it's 321
 local t = setmetatable({}, {__pow = function(_, b) return b + 1 end}) return t ^ 2
 return 1 + {}
+return {cjson.encode('a/b'), redis.call('get', 'k').err == nil, math.min('3', 2), string.char(97)}
 return `a`
 redis.call('set', 'k', 1700000000123) return redis.call('get', 'k')
 redis.call('set', 'k', -0.25) return redis.call('get', 'k')
@@ -84,6 +85,7 @@ local t = {} for i = 1, 30 do t = {t, t} end return t
 local t = {} t[1] = t return t
 local t = {} t[1] = t pcall(cjson.encode, t)
 return cjson.decode('[' .. ('0,'):rep(1e6) .. '0]')
+local D, t = ('1'):rep(1e6), {} for i = 1, 7000 do t[i] = D end math.max(unpack(t))
 local t = {} for i = 1, 7000 do t[i] = A end redis.pcall('hdel', 'k', unpack(t))
 """
 # These hogs have no loop that goes round, and no call.
@@ -209,8 +211,14 @@ class Scripts(unittest.TestCase):
             ("redis.pcall('set', 'k', ('a'):rep(2e6))", "^LIMIT .*value_bytes_max"),
             ("pcall(function() redis.log(1, 'a') end)", "^UNSUPPORTED .*'log'"),
             ("pcall(function() cmsgpack.pack(1) end)", "^UNSUPPORTED .*'cmsgpack'"),
+            ("pcall(function() math.mod(1, 2) end)", "^UNSUPPORTED .*'mod'"),
+            ("pcall(function() cjson.new() end)", "^UNSUPPORTED .*'new'"),
+            ("return 1\0 + 1", "^UNSUPPORTED .*zero byte"),
             ("error(cjson.null)", "^ERR"),
-            ("redis.call('del', 'k') redis.call('hset', 'k', 'f', 1)", "^UNSUPPORTED .*cannot turn"),
+            (
+                "redis.call('del', 'k') redis.call('hset', 'k', 'f', 1)",
+                "^UNSUPPORTED .*cannot turn",
+            ),
             (LARGE_HASH, "^LIMIT .*value_bytes_max"),
             ("return {map = {a = 1}}", "^UNSUPPORTED .*'map'"),
             ("--" + "a" * 70_000, "^LIMIT .*64 KiB"),
@@ -221,6 +229,20 @@ class Scripts(unittest.TestCase):
             with self.subTest(script[:60]):
                 self.assert_changes_nothing(script, word)
         self.assertRegex(self.port("EVAL", "redis.call('get', 'k')", 0), "^UNSUPPORTED")
+
+    def test_deep_script_crashes_no_gateway(self):
+        for link in ".x", "()", " or x":
+            chain = link * 400 + ")"
+            count = 64_000 // (len(chain) + 1)
+            script = f"local x return {'(' * count}x{chain * count}"
+            known = hashlib.sha1(script.encode()).hexdigest()
+            self.assertEqual(self.port("SCRIPT LOAD", script), known.encode(), link)
+
+    def test_scripts_of_a_key_share_their_time(self):
+        self.port("MULTI")
+        for script in "while true do end", "return 1":
+            self.port("EVAL", script, 1, "k")
+        self.assertEqual([it.split()[0] for it in self.port("EXEC")], ["LIMIT", "LIMIT"])
 
     def test_every_script_ends(self):
         straight = [f"{DIGITS} {it * (60_000 // len(it))} error()" for it in STATEMENTS]

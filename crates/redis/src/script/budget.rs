@@ -8,7 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::reply::{Reply, WORD_BYTES, beyond_limit};
 
-/// The processor time that a job's scripts have at least. They keep a thread of the gateway busy.
+/// The processor time that a job's scripts have at least. Other scripts wait meanwhile.
 pub(super) const TIME_MAX: Duration = Duration::from_millis(20);
 
 /// The weight of one value that leaves a script. A small table can repeat its parts for ever.

@@ -12,7 +12,8 @@ type Outcome = mlua::Result<Result<Value, String>>;
 
 pub(super) fn encode(lua: &Lua, value: Value) -> Outcome {
     match to_json(value, &mut Budget::of(lua), 0) {
-        Ok(json) => Ok(Ok(Value::String(lua.create_string(json.to_string())?))),
+        // Like Redis, it escapes each slash.
+        Ok(json) => Ok(Ok(Value::String(lua.create_string(json.to_string().replace('/', "\\/"))?))),
         Err(failure) if failure.downcast_ref::<Refusal>().is_some() => Err(failure),
         Err(failure) => Ok(Err(format!("Cannot serialise: {failure}"))),
     }

@@ -6,6 +6,7 @@ mod budget;
 pub(crate) mod cache;
 mod checks;
 mod json;
+mod thread;
 mod values;
 
 use std::time::Duration;
@@ -18,11 +19,12 @@ use crate::command::{Command, parse};
 use crate::operation::{Operation, Script};
 use crate::reply::{LIMIT, Reply, UNSUPPORTED, beyond_limit, error, quoted, time, unsupported};
 use budget::{Budget, Clock, Refusal, TIME_MAX};
+pub(crate) use thread::on_thread;
 
 /// No further job joins a draft whose scripts have taken so long.
 pub(crate) const SHARED_TIME_MAX: Duration = Duration::from_millis(5);
 
-/// The memory of one interpreter. It also bounds the time of a call that cannot be interrupted.
+/// The memory of the interpreter. It also bounds the time of a call that cannot be interrupted.
 const MEMORY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Beyond this memory, the garbage of a script is collected before the next one runs.
@@ -87,6 +89,7 @@ impl Interpreter {
         clock: Clock,
     ) -> mlua::Result<Result<Reply, Reply>> {
         let Interpreter { lua, start } = self;
+        clock.check()?;
         lua.set_app_data(clock);
         let code = lua.load(&script.bytecode[..]).set_mode(ChunkMode::Binary);
         let code = code.set_name("@user_script").into_function()?;

@@ -5,7 +5,35 @@ local encode, decode, null, beyond_limit, unsupported = ...
 -- The length of a text times that of a pattern. So many steps can pass without an interrupt.
 local SEARCH_STEPS_MAX = 2 ^ 25
 
+-- The bytes of the strings that one call may convert to numbers.
+local CONVERTED_BYTES_MAX = 2 ^ 23
+
 local freeze = table.freeze
+
+-- Redis may have that name, so a script must not catch the error and go on without it.
+local refuses_others = freeze({
+    __index = function(_, name)
+        unsupported(string.format("the script uses '%.64s', which dynkv lacks", tostring(name)))
+    end,
+})
+
+local function closed(library)
+    return freeze(setmetatable(library, refuses_others))
+end
+
+-- For a function that converts any number of arguments.
+local function bounded(call)
+    return function(...)
+        local bytes = 0
+        for _, argument in pairs({ ... }) do
+            bytes += if type(argument) == "string" then #argument else 0
+        end
+        if bytes > CONVERTED_BYTES_MAX then
+            beyond_limit("the script gives a function more than 8 MiB of strings: give it less")
+        end
+        return call(...)
+    end
+end
 
 -- Removes all that Lua 5.1 lacks. Some of it could not be interrupted.
 local function only(library, names)
@@ -45,10 +73,15 @@ end
 local globals = only(_G, [[_VERSION assert error getmetatable ipairs next pairs rawequal rawget
     rawset select setmetatable tonumber tostring type unpack]])
 
-globals.math = freeze(only(math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp
-    huge ldexp log log10 max min modf pi pow rad random randomseed sin sinh sqrt tan tanh]]))
+globals.math = only(math, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod frexp
+    huge ldexp log log10 modf pi pow rad random randomseed sin sinh sqrt tan tanh]])
+globals.math.max = bounded(math.max)
+globals.math.min = bounded(math.min)
+closed(globals.math)
 
-globals.string = only(string, "byte char format len lower rep reverse sub upper")
+globals.string = only(string, "byte len lower rep reverse sub upper")
+globals.string.char = bounded(string.char)
+globals.string.format = bounded(string.format)
 for name, search in pairs(only(string, "find gmatch gsub match")) do
     globals.string[name] = function(text, pattern, ...)
         if string.len(text) * string.len(pattern) > SEARCH_STEPS_MAX then
@@ -57,10 +90,12 @@ for name, search in pairs(only(string, "find gmatch gsub match")) do
         return search(text, pattern, ...)
     end
 end
-getmetatable("").__index = freeze(globals.string)
+-- Not closed, because scripts ask any reply for its field `err`.
+getmetatable("").__index = freeze(table.clone(globals.string))
 freeze(getmetatable(""))
+closed(globals.string)
 
-globals.table = only(table, "concat foreach foreachi getn insert maxn remove")
+globals.table = only(table, "concat getn insert maxn remove")
 function globals.table.sort(items, is_less)
     -- Only a function of Lua can be interrupted.
     table.sort(items, function(one, other)
@@ -70,13 +105,13 @@ function globals.table.sort(items, is_less)
         return one < other
     end)
 end
-freeze(globals.table)
+closed(globals.table)
 
 function globals.pcall(...)
     return with_plain_error(unless_fatal(pcall(...)))
 end
 
-globals.cjson = freeze({
+globals.cjson = closed({
     encode = raising(encode),
     decode = raising(function(text)
         assert(type(text) == "string" or type(text) == "number", "cjson.decode needs a string")
@@ -92,13 +127,7 @@ globals.__dynkv_check = freeze(setmetatable({}, freeze({
     end,
 })))
 
--- Redis may have that name, so a script must not catch the error and go on without it.
-local refuses_others = freeze({
-    __index = function(_, name)
-        unsupported(string.format("the script uses '%.64s', which dynkv lacks", tostring(name)))
-    end,
-})
-freeze(setmetatable(globals, refuses_others))
+closed(globals)
 local inherits = freeze({ __index = globals })
 
 -- Like Redis, it puts ERR before a text of one word.

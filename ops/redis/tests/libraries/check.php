@@ -133,7 +133,7 @@ foreach (['/plain', '/script'] as $path) {
     same([$status(), $status(), $status()], [200, 200, 429]);
 }
 
-// Refused writes throw. A flush of tags does not, because phpredis hides the error of ZSCAN.
+// Refused writes throw.
 Cache::putMany(['a' => 'first', 'b' => 'second'], 60);
 $too_large = str_repeat('x', 2 << 20);
 throws('unknown command', fn () => Cache::tags('t')->put('a', 1, 60));
@@ -146,3 +146,6 @@ same([Cache::get('a'), Cache::get('b')], ['first', 'second']);
 $unknown_cursor = 123456789;
 same(Redis::connection('cache')->client()->scan($unknown_cursor), false);
 same([Cache::get('a'), Cache::get('b')], ['first', 'second']);
+
+// phpredis would hide an error of ZSCAN, so the port ends the connection.
+throws('Connection lost', fn () => Cache::tags('t')->flush());
