@@ -46,13 +46,18 @@ pub(crate) async fn list(
     ))
 }
 
+/// `GET /v1/buckets/BUCKET`, or with `?defaults` the properties that it has until others are set.
 pub(crate) fn get(
     gateway: &Inner,
     bucket: &str,
     request: &Parts,
 ) -> Result<Response<Body>, Problem> {
-    Query::parse(&request.uri, &[])?;
-    Ok(json_response(&json::bucket_with_ttl(bucket, gateway.client.view().buckets())))
+    let wants_defaults = Query::parse(&request.uri, &["defaults"])?.flag("defaults")?;
+    // No bucket has the empty name, so that name has the defaults.
+    let source = if wants_defaults { "" } else { bucket };
+    let mut properties = json::bucket_with_ttl(source, gateway.client.view().buckets());
+    properties["bucket"] = bucket.into();
+    Ok(json_response(&properties))
 }
 
 pub(crate) async fn put(
