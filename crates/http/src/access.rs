@@ -6,8 +6,9 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
 use dynkv_client::net::https::TokenVerifier;
-use dynkv_client::net::{CertificateError, Credential, Right};
+use dynkv_client::net::{CertificateError, Credential, PeerName, Right};
 use parking_lot::{Mutex, RwLock};
+use serde_json::{Value, json};
 
 use crate::headers;
 use crate::problem::Problem;
@@ -38,12 +39,27 @@ impl Caller {
             }),
         }
     }
+
+    /// The answer to `GET /v1/caller`.
+    pub(crate) fn to_json(&self) -> Value {
+        let Caller::Peer(credential) = self else {
+            return json!({"credential": "none", "name": null, "role": null});
+        };
+        let (name, role) = match &**credential.name() {
+            PeerName::Node { id, .. } => (id.to_string(), "node"),
+            PeerName::Client { name, role, .. } => (name.clone(), role.as_str()),
+        };
+        json!({"credential": kind_of(credential), "name": name, "role": role})
+    }
 }
 
 /// The answer to the holder of a credential that has expired or is revoked.
 pub(crate) fn refused(credential: &Credential, reason: &CertificateError) -> Problem {
-    let kind = if credential.is_token() { "token" } else { "certificate" };
-    unauthenticated(format!("the {kind} is refused: {reason}"))
+    unauthenticated(format!("the {} is refused: {reason}", kind_of(credential)))
+}
+
+fn kind_of(credential: &Credential) -> &'static str {
+    if credential.is_token() { "token" } else { "certificate" }
 }
 
 fn unauthenticated(detail: impl Into<String>) -> Problem {

@@ -22,7 +22,7 @@ use serde_json::json;
 use tracing::{Instrument, debug_span};
 
 use crate::access::{Access, Caller, refused};
-use crate::address::{Address, parse_bucket, parse_path, touches};
+use crate::address::{Address, Query, parse_bucket, parse_path, touches};
 use crate::gateway::{Inner, Report};
 use crate::headers::check_understood;
 use crate::json::json_response;
@@ -46,6 +46,7 @@ const PATHS: &[&str] = &[
     "/v1/watch/BUCKET",
     "/v1/buckets",
     "/v1/buckets/BUCKET",
+    "/v1/caller",
     "/v1/status",
     "/v1/problems",
     "/v1/ring",
@@ -179,6 +180,7 @@ fn router(gateway: Arc<Inner>, access: Arc<Access>) -> Router {
         .route("/v1/batch", any(many))
         .route("/v1/buckets", get(all_buckets))
         .route("/v1/buckets/{bucket}", any(bucket))
+        .route("/v1/caller", get(who_calls))
         .route("/v1/status", report(Report::Status))
         .route("/v1/problems", report(Report::Problems))
         .route("/v1/ring", report(Report::Ring))
@@ -488,6 +490,11 @@ async fn index(State(gateway): State<Arc<Inner>>, request: HeaderMap) -> Answer 
         true => console::page(&request),
         false => Ok(json_response(&json!({"cluster": gateway.client.cluster(), "paths": PATHS}))),
     }
+}
+
+async fn who_calls(Call { caller, parts, .. }: Call) -> Answer {
+    Query::parse(&parts.uri, &[])?;
+    Ok(json_response(&caller.to_json()))
 }
 
 async fn snapshots(Call { gateway, caller, parts, .. }: Call) -> Answer {

@@ -78,6 +78,7 @@ impl Dev {
         self.http(200, "PUT /v1/buckets/b", r#"{"r":3,"w":3}"#);
         self.http(200, "GET /v1/buckets/b", "");
         self.http(200, "GET /v1/buckets/b?defaults", "");
+        self.http(200, "GET /v1/caller", "");
         self.http(404, "GET /v1/kv/b/k", "");
         self.http(404, "DELETE /v1/kv/b/k", "");
         self.http(400, "GET /v1/kv/b/k?r=9", "");
