@@ -6,13 +6,23 @@ const RETRY_MS = 1000;
 /** Without any event for this time, the gateway counts as lost. */
 const SILENCE_MS = 15_000;
 
+/** Without an answer for this time, the outcome of an operation is unknown. */
+const OPERATION_MS = 30_000;
+
 const TOKEN = "dynkv-token";
+
+/** Advice that names a route or a header is meant for programs. */
+const FOR_PROGRAMS = /\/v1\/|Idempotency-Key|Attempt-Deadline/;
 
 /** The gateway's answer to a request that has failed: `code`, `detail`, `advice` and more. */
 export class Problem extends Error {
     constructor(answer) {
         super(answer.detail);
         Object.assign(this, answer);
+        this.code = answer.code;
+        // Only the gateway knows that a request was certainly not done.
+        this.outcome = answer.outcome ?? "unknown";
+        this.advice = FOR_PROGRAMS.test(answer.advice) ? "" : answer.advice;
     }
 }
 
@@ -44,21 +54,34 @@ async function send(method, path, body, signal) {
 
 /** Sends a request, and returns the JSON of the answer. `body` is sent as JSON. */
 export async function request(method, path, body) {
-    return (await send(method, path, body && JSON.stringify(body))).json();
+    const [answer] = await lines(method, path, body);
+    return answer;
 }
 
-/** Returns the lines of an answer, each of them JSON. */
-export async function lines(method, path, body) {
-    const text = await (await send(method, path, body && JSON.stringify(body))).text();
-    return text
-        .split("\n")
-        .filter(Boolean)
-        .map((line) => JSON.parse(line));
+/** Returns the lines of an answer, each of them JSON. Every failure is a `Problem`. */
+export async function lines(method, path, body, signal) {
+    try {
+        const response = await send(method, path, body && JSON.stringify(body), signal);
+        const text = await response.text();
+        return text.trim().split("\n").map(parse);
+    } catch (error) {
+        if (error instanceof Problem) throw error;
+        const detail = "the gateway has not answered, or only in part";
+        throw new Problem({ code: "no_answer", detail, advice: "" });
+    }
+}
+
+/** The numbers of maps and counters have 64 bits, which only a `BigInt` holds exactly. */
+function parse(line) {
+    return JSON.parse(line, (name, value, context) => {
+        const isCounted = ["amount", "quantity"].includes(name) && typeof value === "number";
+        return isCounted ? BigInt(context.source) : value;
+    });
 }
 
 /** One operation of `v1/batch`, which answers with JSON for every number of siblings. */
 export async function operate(operation) {
-    const [answer] = await lines("POST", "v1/batch", operation);
+    const [answer] = await lines("POST", "v1/batch", operation, AbortSignal.timeout(OPERATION_MS));
     if (answer.error) throw new Problem(answer.error);
     return answer;
 }

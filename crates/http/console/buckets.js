@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { bucketTtl } from "./expiry.js";
-import { bytes, number, percent, printable, sentence } from "./format.js";
+import { bytes, number, sentence, visibleName } from "./format.js";
 import { badge, prose } from "./parts.js";
 
 /**
@@ -75,7 +75,7 @@ function row(it) {
         h(
             "th",
             { scope: "row" },
-            h("a", { href: `#keys/${encodeURIComponent(it.bucket)}` }, printable(it.bucket)),
+            h("a", { href: `#keys/${encodeURIComponent(it.bucket)}` }, visibleName(it.bucket)),
             it.ttl_ms && h("small", { class: "soft" }, ` ${bucketTtl(it)}`),
         ),
         cells.map((cell) => h("td", { class: "number" }, cell)),
@@ -86,6 +86,7 @@ function row(it) {
 function quota({ bytes: used, quota_bytes: limit }) {
     if (!limit) return "none";
     if (used === null) return bytes(limit);
-    const text = `${percent(used / limit)} of ${bytes(limit)}`;
+    // Rounded down, as in `dyn`: 100 % means that the bucket is full.
+    const text = `${Math.floor((used * 100) / limit)} % of ${bytes(limit)}`;
     return used / limit >= NEARLY_FULL ? badge(["fair", text]) : text;
 }

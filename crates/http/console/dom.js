@@ -79,7 +79,7 @@ function become(old, fresh) {
         if (old.getAttribute(name) === value) continue;
         old.setAttribute(name, value);
         // What was typed hides the attribute.
-        if (name === "value") old.value = value;
+        if (name === "value" && old.value !== value) old.value = value;
     }
     for (const { name } of [...old.attributes]) {
         // The reader opens and closes details.

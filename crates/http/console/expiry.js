@@ -28,16 +28,29 @@ export function bucketTtl({ ttl_ms: ttlMs }) {
 }
 
 /**
- * What becomes of the expiry if a draft is saved: the members of the write, and a sentence.
- * @param {{read: Read, bucket: Bucket, draft: Sibling}} view
- * @returns {[{ttl?: string}, string]}
+ * The members of a put that replaces the values of `read`. Unless `ttl` is given, it keeps the
+ * longest of their lives, also if a touch has prolonged it since.
+ * @param {Read} read
+ * @param {string} [ttl]
+ * @returns {{ttl?: string, expires_ms?: number}}
  */
-export function lifetimeOf({ read, bucket, draft }) {
-    if (draft.expires_ms) return [{}, `It keeps its expiry: it ${timeLeft(read, draft.expires_ms)}.`];
-    if (read.siblings.length === 0) {
-        return [{}, bucket.ttl_ms ? `In this bucket, ${bucketTtl(bucket)}.` : ""];
-    }
-    // Otherwise the value would get the bucket's ttl.
-    if (bucket.ttl_ms) return [{ ttl: "none" }, "It does not expire."];
-    return [{}, read.siblings.some((each) => each.expires_ms) ? "It does not expire." : ""];
+export function lifetimeOf({ siblings }, ttl = "") {
+    if (ttl.trim()) return { ttl: ttl.trim() };
+    if (siblings.length === 0) return {};
+    const last = Math.max(...siblings.map((each) => each.expires_ms ?? Infinity));
+    // Without `none`, the value would get the bucket's ttl.
+    return Number.isFinite(last) ? { ttl: "keep", expires_ms: last } : { ttl: "none" };
+}
+
+/**
+ * What becomes of the expiry if a put without a new lifetime replaces the values of `read`.
+ * @param {Read} read
+ * @param {Bucket} bucket
+ * @returns {string}
+ */
+export function keptLifetime(read, bucket) {
+    const expiresMs = lifetimeOf(read).expires_ms;
+    if (expiresMs) return `It keeps its expiry: it ${timeLeft(read, expiresMs)}.`;
+    const isOfBucket = read.siblings.length === 0 && bucket.ttl_ms;
+    return isOfBucket ? `In this bucket, ${bucketTtl(bucket)}.` : "It does not expire.";
 }

@@ -63,6 +63,22 @@ export function printable(text, kept = "") {
     return text.replace(/[\p{Cc}\p{Bidi_Control}]/gu, (letter) => {
         if (kept.includes(letter)) return letter;
         const short = { "\n": "\\n", "\r": "\\r", "\t": "\\t" }[letter];
-        return short ?? `\\u{${letter.codePointAt(0).toString(16)}}`;
+        return short ?? codePoint(letter);
     });
+}
+
+/**
+ * A name whose blanks can be seen, as `dyn` shows it: with escapes for the characters that look
+ * like one space or like nothing, and in quotes if it or a part between slashes begins or ends with
+ * a space.
+ */
+export function visibleName(name) {
+    const escaped = printable(name)
+        .replace(/[^\S ]|[\u00ad\u200b\u2060]/g, codePoint)
+        .replaceAll("  ", ` ${codePoint(" ")}`);
+    return /^ | $| \/|\/ /.test(escaped) ? `'${escaped}'` : escaped;
+}
+
+function codePoint(letter) {
+    return `\\u{${letter.codePointAt(0).toString(16)}}`;
 }

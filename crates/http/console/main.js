@@ -11,6 +11,7 @@ import * as nodes from "./nodes.js";
 import { badge, command, failure, prose } from "./parts.js";
 import * as playground from "./playground.js";
 import * as ring from "./ring.js";
+import { askBeforeLeaving, unsavedNotice } from "./unsaved.js";
 
 const VIEWS = { ring, nodes, keys, changes };
 
@@ -63,6 +64,7 @@ function draw() {
         main,
         h("h2", { class: "hidden", id: "title", tabindex: -1 }, title),
         refusal && h("div", { class: "failure refusal" }, failure(refusal)),
+        unsavedNotice(page.view === "keys" ? keys.shownEdit() : null),
         h("div", { "data-key": page.view, class: "view" }, render(redraw)),
     );
 }
@@ -200,5 +202,6 @@ document.getElementById("skip").onclick = (event) => {
     document.getElementById("title")?.focus();
 };
 addEventListener("hashchange", () => go(false));
+addEventListener("beforeunload", askBeforeLeaving);
 go(true);
 start();

@@ -1,40 +1,48 @@
 // A map or a set, as a table of its fields, and a counter.
 
 import { h } from "./dom.js";
-import { count, printable } from "./format.js";
-import { preview } from "./versions.js";
+import { count, visibleName } from "./format.js";
+import { preview } from "./value.js";
 
-/** @typedef {{values?: string[], values_base64?: string[], quantity: number | null}} Field */
+/** @import {Sibling} from "./edit.js" */
+
+/** @typedef {{values?: string[], values_base64?: string[], quantity: bigint | null}} Field */
 
 /** The longest text that is shown of a value. */
 const SHOWN_MAX = 200;
 
 /**
  * @param {Record<string, Field>} fields
+ * @param {Sibling[]} elements
  * @returns {HTMLElement}
  */
-export function fieldTable(fields) {
+export function fieldTable(fields, elements) {
     const rows = Object.entries(fields);
-    if (rows.length === 1 && typeof fields.value?.quantity === "number") {
+    if (rows.length === 1 && typeof fields.value?.quantity === "bigint") {
         return h(
             "section",
             { "aria-labelledby": "fields" },
-            h("h3", { id: "fields" }, `A counter at ${quantityOf(fields.value)}`),
+            h("h3", { id: "fields" }, `A counter at ${fields.value.quantity}`),
             h("p", { class: "soft" }, "A map with the one field “value”. Programs change it."),
         );
     }
     rows.sort(([one], [other]) => one.localeCompare(other, "en", { numeric: true }));
-    const isSet = rows.every(([, { values }]) => values?.length && values.every((it) => !it));
+    const isSet = elements.every(({ value, amount }) => value === "" && amount === undefined);
     const columns = isSet ? ["Member"] : ["Field", "Value", "Quantity"];
     const title = isSet
         ? `A set with ${count(rows.length, "member")}`
         : `A map with ${count(rows.length, "field")}`;
+    const increments = Map.groupBy(
+        elements.filter(({ amount }) => amount !== undefined),
+        ({ field }) => field,
+    );
     const body = rows.map(([name, field]) =>
         h(
             "tr",
             { "data-key": name },
-            h("th", { scope: "row" }, printable(name)),
-            !isSet && [h("td", {}, valuesOf(field)), h("td", {}, quantityOf(field))],
+            h("th", { scope: "row" }, visibleName(name)),
+            !isSet && h("td", {}, valuesOf(field)),
+            !isSet && h("td", {}, quantityOf(field, increments.get(name))),
         ),
     );
     const head = columns.map((name) => h("th", { scope: "col" }, name));
@@ -65,11 +73,25 @@ function valuesOf({ values, values_base64: encoded = [] }) {
 }
 
 /**
+ * The quantity. If the field has none, for example because its value is no number, its increments.
  * @param {Field} field
+ * @param {Sibling[]} [increments]
  * @returns {string}
  */
-function quantityOf({ quantity }) {
-    if (quantity === null) return "–";
-    // JSON.parse has rounded it.
-    return Number.isSafeInteger(quantity) ? String(quantity) : `about ${quantity}`;
+function quantityOf({ quantity }, increments) {
+    if (quantity !== null) return String(quantity);
+    if (!increments) return "–";
+    const sum = increments.reduce((total, { amount = 0n }) => total + amount, 0n);
+    return `(${sum < 0n ? "" : "+"}${sum})`;
+}
+
+/**
+ * The fields as the text of a file.
+ * @param {Record<string, Field>} fields
+ * @returns {string}
+ */
+export function fieldsAsJson(fields) {
+    return JSON.stringify(fields, (_, value) =>
+        typeof value === "bigint" ? JSON.rawJSON(String(value)) : value,
+    );
 }

@@ -1,7 +1,7 @@
 // The versions of a key at each replica, side by side.
 
 import { h } from "./dom.js";
-import { ago, bytes, printable } from "./format.js";
+import { ago, visibleName } from "./format.js";
 import { nodeName } from "./parts.js";
 
 function roleOf({ hint_for: target }, home) {
@@ -91,7 +91,7 @@ function describe(version, siblings) {
     const name = siblings.length > 1 ? `Sibling ${siblings.indexOf(sibling) + 1}` : "The value";
     const sign = sibling?.amount >= 0 ? "+" : "";
     const amount = sibling?.amount === undefined ? "" : `: ${sign}${sibling.amount}`;
-    const field = sibling?.field && `Field ${printable(sibling.field)}${amount}`;
+    const field = sibling?.field && `Field ${visibleName(sibling.field)}${amount}`;
     const value = sibling ? (field ?? name) : "an older, newer or expired value";
     const text = version.tombstone ? "deleted" : value;
     return [
@@ -107,14 +107,6 @@ function describe(version, siblings) {
 function writer({ writer }) {
     return writer ? `written by ${writer}` : "writer no longer known";
 }
-
-/** The beginning of a value. */
-export function preview({ value, value_base64: base64 }, max = 60) {
-    if (value === undefined) return `binary, ${bytes(sizeOf(base64))}`;
-    return printable(value.length > max ? `${value.slice(0, max)}…` : value || "(empty)", "\n\t");
-}
-
-export const sizeOf = (base64) => Math.floor((base64.replace(/=+$/, "").length * 3) / 4);
 
 /** All versions that a node stores: first the siblings, in their order, then the newest. */
 function stored({ nodes }, siblings) {

@@ -101,6 +101,15 @@ impl Browser {
         self.develop("Emulation.setEmulatedMedia", &scheme);
     }
 
+    /// Lets the browser store downloads in this folder.
+    ///
+    /// # Panics
+    /// If that fails.
+    pub fn download_to(&self, folder: &Path) {
+        let behaviour = json!({"behavior": "allow", "downloadPath": folder});
+        self.develop("Browser.setDownloadBehavior", &behaviour);
+    }
+
     /// Runs the body of a function in the page. Waits for its result if that is a promise.
     ///
     /// # Panics

@@ -25,7 +25,7 @@ pub(crate) struct Console {
 
 impl Console {
     /// Returns `None` and says so if there is no browser.
-    fn start() -> Option<Console> {
+    pub(crate) fn start() -> Option<Console> {
         Console::start_in(tempfile::tempdir().unwrap())
     }
 
@@ -67,8 +67,29 @@ impl Console {
     }
 
     /// Shows another page of the console.
-    fn go(&self, page: &str) {
+    pub(crate) fn go(&self, page: &str) {
         self.browser.run(&format!("location.hash = {}", json!(page)));
+    }
+
+    /// Waits until the editor's field has this text.
+    pub(crate) fn until_field_has(&self, text: &str) {
+        let script = "return document.getElementById('value')?.value";
+        self.browser.until(&format!("{text} in the field"), |_| self.browser.run(script) == text);
+    }
+
+    /// The first value of a key, with all that `dyn get --json` tells about it.
+    pub(crate) fn stored(&self, key: &str) -> Value {
+        let read: Value = serde_json::from_str(&self.dyn_(&["get", key, "--json"]).ok()).unwrap();
+        read["siblings"][0].clone()
+    }
+
+    /// Runs operations of `/v1/batch`.
+    pub(crate) fn batch(&self, operations: impl IntoIterator<Item = Value>) {
+        let body: String = operations.into_iter().map(|line| format!("{line}\n")).collect();
+        let request = json!({"method": "POST", "body": body});
+        let results =
+            self.browser.run(&format!("return (await fetch('v1/batch', {request})).text()"));
+        assert!(!results.as_str().unwrap().contains(r#""error":"#), "{results}");
     }
 }
 
@@ -219,7 +240,7 @@ fn siblings_are_merged_in_the_console() {
         console.dyn_(&["put", key, value, "--blind", "-w3", typed, "--meta", meta]).ok();
     }
     console.go("#keys/odd");
-    browser.click(r"a/../c+\u{202e}\n");
+    browser.click(r"'a/../c+\u{202e}\n '");
     browser.click("Take both");
     browser.until_shown("This is not valid JSON");
     assert_eq!(browser.run("return document.getElementById('value').form.checkValidity()"), false);
@@ -391,6 +412,7 @@ fn console_is_accessible_on_all_screens() {
         for (page, text) in [
             ("#ring/carts/alice", "is in partition"),
             ("#nodes", "Connections between the nodes"),
+            ("#keys/carts", "local_decisions"),
             ("#keys/carts/alice", "Merge the siblings"),
             ("#changes", "Show what would move"),
         ] {

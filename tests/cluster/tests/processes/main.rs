@@ -14,6 +14,8 @@ mod certificates;
 mod clients;
 mod compact;
 mod console;
+mod console_editor;
+mod console_keys;
 mod counters;
 mod data;
 mod delete_wins;
