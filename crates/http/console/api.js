@@ -26,15 +26,20 @@ export class Problem extends Error {
     }
 }
 
+/** Whether the gateway has refused the credentials. */
+export const isRefusal = (problem) => problem?.status === 401 || problem?.status === 403;
+
 /** The gateway refuses a longer token. A much longer header would get no answer at all. */
 const TOKEN_MAX = 8192;
 
 /**
  * The token of this tab. It is forgotten when the tab is closed. Mails and terminals add line
- * breaks and other characters, with which the browser would send no request.
+ * breaks and other characters, with which the browser would send no request. A token that is copied
+ * from a request has the beginning of its header.
  */
 export const token = {
-    set: (text) => sessionStorage.setItem(TOKEN, text),
+    set: (text) => sessionStorage.setItem(TOKEN, text.replace(/^.*\bbearer\s|["']/gis, "")),
+    forget: () => sessionStorage.removeItem(TOKEN),
     get: () => sessionStorage.getItem(TOKEN)?.replace(/[^!-~]/g, "").slice(0, TOKEN_MAX),
 };
 
@@ -107,7 +112,7 @@ export async function follow(told, ended) {
             ended(null);
         } catch (error) {
             if (!document.hidden) ended(error);
-            if (error.status === 401 || error.status === 403) return;
+            if (isRefusal(error)) return;
         } finally {
             document.removeEventListener("visibilitychange", hide);
         }

@@ -70,6 +70,11 @@ export function unfinished() {
     return [...edits.values()].filter((edit) => edit.isUnfinished);
 }
 
+/** Gives up all unfinished work. */
+export function forgetEdits() {
+    edits.clear();
+}
+
 export class Edit {
     /** @type {Properties | null} */
     bucket = null;

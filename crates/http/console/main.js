@@ -1,6 +1,6 @@
 // The frame of the page: the state of the cluster, the navigation, and the view below.
 
-import { follow, token } from "./api.js";
+import { follow, isRefusal } from "./api.js";
 import * as changes from "./changes.js";
 import { cluster, isKnown, learn } from "./cluster.js";
 import { h, show } from "./dom.js";
@@ -11,11 +11,12 @@ import * as nodes from "./nodes.js";
 import { badge, command, failure, prose } from "./parts.js";
 import * as playground from "./playground.js";
 import * as ring from "./ring.js";
+import { callerLine, learnCaller, signInForm } from "./signin.js";
 import { askBeforeLeaving, unsavedNotice } from "./unsaved.js";
 
 const VIEWS = { ring, nodes, keys, changes };
 
-const page = { view: "ring", lost: null, isWaiting: false, focus: null };
+const page = { view: "ring", lost: null, isSigningIn: false, isWaiting: false, focus: null };
 
 const [health, navigation, main] = ["health", "navigation", "main"].map((id) =>
     document.getElementById(id),
@@ -45,12 +46,12 @@ function redraw(focus) {
 }
 
 function draw() {
-    const isRefused = page.lost?.status === 401 || page.lost?.status === 403;
+    const isRefused = isRefusal(page.lost);
     health.hidden = isRefused;
     cluster.isLost = Boolean(page.lost);
     main.classList.toggle("old", cluster.isLost && !isRefused);
-    navigation.hidden = !isKnown();
-    if (isRefused) return show(main, login());
+    navigation.hidden = isRefused || !isKnown();
+    if (isRefused) return show(main, signInForm(page.isSigningIn ? null : page.lost, signIn));
     drawHealth();
     if (!isKnown()) return show(main);
     const { title, render } = VIEWS[page.view];
@@ -58,7 +59,7 @@ function draw() {
     const link = ([name, { title }]) =>
         h("a", { href: `#${name}`, "aria-current": name === page.view ? "page" : null }, title);
     const name = h("span", { class: "soft wide" }, `cluster ${cluster.ring.cluster}`);
-    show(navigation, Object.entries(VIEWS).map(link), name);
+    show(navigation, Object.entries(VIEWS).map(link), name, callerLine());
     const refusal = playground.refusal();
     show(
         main,
@@ -130,45 +131,11 @@ function banner(level, title, details, buttons) {
     );
 }
 
-function login() {
-    const submit = (event) => {
-        event.preventDefault();
-        token.set(new FormData(event.target).get("token"));
-        page.lost = null;
-        redraw();
-        start();
-    };
-    return h(
-        "form",
-        { class: "login", onsubmit: submit },
-        h("h1", {}, "This cluster asks for a token"),
-        h(
-            "p",
-            {},
-            "An operator makes one with ",
-            command("dyn cert token ops --role admin --ca ca"),
-            ". The role reader is enough to look.",
-        ),
-        token.get() && failure({ message: page.lost.message }),
-        h(
-            "label",
-            {},
-            "Token",
-            h("textarea", {
-                name: "token",
-                rows: 4,
-                required: true,
-                spellcheck: "false",
-                autocomplete: "off",
-            }),
-        ),
-        h(
-            "p",
-            { class: "soft" },
-            "This tab forgets it when it is closed. A client certificate of the cluster does as well.",
-        ),
-        h("button", { class: "main" }, "Continue"),
-    );
+/** Tries the token that was entered. The form stays until the gateway has accepted it. */
+function signIn() {
+    page.isSigningIn = true;
+    redraw();
+    start();
 }
 
 /** Shows the view in the address: `#ring`, `#keys/carts/alice`. */
@@ -183,13 +150,23 @@ function go(isFirst) {
 }
 
 function start() {
+    let isConnected = false;
     follow(
         (event, data) => {
             learn(event, data);
             page.lost = null;
+            if (!isConnected) learnCaller(redraw);
+            isConnected = true;
+            // The view was loaded with the former credentials, or refused.
+            if (page.isSigningIn) go(false);
+            page.isSigningIn = false;
             redraw();
         },
         (problem) => {
+            isConnected = false;
+            if (isRefusal(problem)) page.isSigningIn = false;
+            // A gateway that does not answer has not accepted the new token either.
+            if (page.isSigningIn) return;
             page.lost = problem ?? new Error("the gateway has ended the stream");
             redraw();
         },

@@ -24,7 +24,7 @@ const FILES: &[(&str, &str)] = files!(
     "address.js" "api.js" "buckets.js" "changes.js" "circle.js" "cluster.js" "dom.js" "draft.js"
     "edit.js" "editor.js" "expiry.js" "field.js" "format.js" "graph.js" "health.js" "icon.svg"
     "index.html" "key.js" "keys.js" "listing.js" "main.js" "map.js" "nodes.js" "outcome.js"
-    "parts.js" "playground.js" "properties.js" "ring.js" "siblings.js" "style.css"
+    "parts.js" "playground.js" "properties.js" "ring.js" "siblings.js" "signin.js" "style.css"
     "unsaved.js" "value.js" "versions.js" "views.css"
 );
 

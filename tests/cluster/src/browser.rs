@@ -35,11 +35,26 @@ impl Browser {
     /// # Panics
     /// If they do not start.
     pub fn start(width: u32) -> Option<Browser> {
+        Browser::start_with(width, None)
+    }
+
+    /// Like [`Browser::start`], with the certificates of the NSS database in `home/.pki/nssdb`. The
+    /// browser shows a client certificate without asking.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn start_with_certificates(width: u32, home: &Path) -> Option<Browser> {
+        Browser::start_with(width, Some(home))
+    }
+
+    fn start_with(width: u32, home: Option<&Path>) -> Option<Browser> {
         let driver = find("chromedriver")?;
         let chromium = find("chromium").or_else(|| find("google-chrome"))?;
         // The driver takes a free port of IPv6, and ends if that port of IPv4 is in use.
         let started = (0..STARTS_MAX).find_map(|_| {
-            let mut driver = Process::start(Command::new(&driver).arg("--port=0"));
+            let mut command = Command::new(&driver);
+            command.arg("--port=0").envs(home.map(|home| ("HOME", home)));
+            let mut driver = Process::start(&mut command);
             let line = driver.wait_unless_ended("started successfully on port")?;
             Some((driver, line))
         });
@@ -60,12 +75,15 @@ impl Browser {
         if user.stdout.trim_ascii() == b"0" {
             arguments.push("--no-sandbox".into());
         }
+        let any_certificate = json!({"https://127.0.0.1:*,*": {"setting": {"filters": [{}]}}});
+        let preferences =
+            json!({"profile.content_settings.exceptions.auto_select_certificate": any_certificate});
         let mut browser = Browser { _driver: driver, port, session: String::new() };
         let started = browser.call(
             "POST",
             "/session",
             &json!({"capabilities": {"alwaysMatch": {
-                "goog:chromeOptions": {"binary": chromium, "args": arguments},
+                "goog:chromeOptions": {"binary": chromium, "args": arguments, "prefs": preferences},
                 "goog:loggingPrefs": {"browser": "ALL"},
             }}}),
         );

@@ -16,6 +16,7 @@ mod compact;
 mod console;
 mod console_editor;
 mod console_keys;
+mod console_sign_in;
 mod counters;
 mod data;
 mod delete_wins;
