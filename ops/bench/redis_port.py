@@ -13,6 +13,7 @@ import subprocess
 import tempfile
 import time
 from collections import defaultdict
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from statistics import median
@@ -64,17 +65,18 @@ def scripts(address: str, rounds: int) -> None:
     port = redis.Redis.from_url(f"redis://{address}")
     large = "a" * 100_000
     port.set("large", large)
-    for name, text, command in (
-        ("a rate limit", LIMITER, ["INCR", "hits"]),
-        ("SET XX of 100 kB", REPLACER, ["SET", "large", large, "XX"]),
-    ):
+    cases: list[tuple[str, str, list[str], Callable[[], object]]] = [
+        ("a rate limit", LIMITER, ["hits"], lambda: port.incr("hits")),
+        ("SET XX", REPLACER, ["large", large, "XX"], lambda: port.set("large", large, xx=True)),
+    ]
+    for name, text, (key, *arguments), plain in cases:
         script = port.register_script(text)
         plain_us, script_us = [], []
         for _ in range(rounds * 200):
             began = time.perf_counter()
-            port.execute_command(*command)
+            plain()
             between = time.perf_counter()
-            script(command[1:2], command[2:])
+            script([key], arguments)
             plain_us.append((between - began) * 1e6)
             script_us.append((time.perf_counter() - between) * 1e6)
         print(f"{name}: {median(script_us):,.0f} µs as a script, {median(plain_us):,.0f} µs plain")
