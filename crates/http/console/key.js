@@ -8,6 +8,7 @@ import { editor } from "./editor.js";
 import { timeLeft } from "./expiry.js";
 import { count } from "./format.js";
 import { fieldsAsJson, fieldTable } from "./map.js";
+import { MapLifetime } from "./maplife.js";
 import { outcome } from "./outcome.js";
 import { failure } from "./parts.js";
 import { downloadButton } from "./siblings.js";
@@ -33,6 +34,7 @@ export class KeyPage {
      */
     constructor(address, redraw) {
         this.edit = editOf(address, redraw);
+        this.mapLifetime = new MapLifetime(this.edit);
         this.redraw = redraw;
         this.#watch();
     }
@@ -74,7 +76,7 @@ export class KeyPage {
                 outcome(edit, bucket, "delete"),
             ),
             read.fields && fieldTable(read.fields, read.siblings),
-            isEditable && editor(edit, read, bucket, this.redraw),
+            isEditable ? editor(edit, read, bucket, this.redraw) : this.mapLifetime.render(read),
             versions({ read, place: this.#place }),
         ];
     }

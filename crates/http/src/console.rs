@@ -23,9 +23,9 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files!(
     "address.js" "api.js" "buckets.js" "changes.js" "circle.js" "cluster.js" "dom.js" "draft.js"
     "edit.js" "editor.js" "expiry.js" "field.js" "format.js" "graph.js" "health.js" "icon.svg"
-    "index.html" "key.js" "keys.js" "listing.js" "main.js" "map.js" "nodes.js" "outcome.js"
-    "parts.js" "playground.js" "properties.js" "ring.js" "siblings.js" "signin.js" "style.css"
-    "unsaved.js" "value.js" "versions.js" "views.css"
+    "index.html" "key.js" "keys.js" "listing.js" "main.js" "map.js" "maplife.js" "nodes.js"
+    "outcome.js" "parts.js" "playground.js" "properties.js" "ring.js" "siblings.js" "signin.js"
+    "style.css" "unsaved.js" "value.js" "versions.js" "views.css"
 );
 
 /// The page loads nothing from other sites, runs no inline script, and cannot be framed.

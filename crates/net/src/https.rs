@@ -114,12 +114,14 @@ impl TokenVerifier {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(unreadable("it is too long for a token"));
         }
-        let der = BASE64URL_NOPAD
-            .decode(token.trim().as_bytes())
-            .map_err(|_| unreadable("it is not the text that `dyn cert token` printed"))?;
+        let altered = || unreadable("it is not the text that `dyn cert token` printed");
+        let der = BASE64URL_NOPAD.decode(token.trim().as_bytes()).map_err(|_| altered())?;
         let certificate = CertificateDer::from(der);
         let chain = self.chain.verify_client_cert(&certificate, &[], UnixTime::now());
-        chain.map_err(|error| certificate_error(&error))?;
+        chain.map_err(|error| match certificate_error(&error) {
+            CertificateError::Unreadable { .. } => altered(),
+            other => other,
+        })?;
         let token = Credential::read(&[certificate])?;
         if !token.is_token() {
             return Err(CertificateError::NotAToken);

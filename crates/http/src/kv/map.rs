@@ -6,7 +6,9 @@ use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
 use bytes::Bytes;
 use data_encoding::BASE64;
-use dynkv_client::proto::{CONTEXT_BYTES_MAX, ChangeId, ELEMENTS_MAX, FailureCode, Outcome, PutId};
+use dynkv_client::proto::{
+    CONTEXT_BYTES_MAX, ChangeId, ELEMENTS_MAX, FailureCode, Lifetime, Outcome, PutId,
+};
 use dynkv_client::{Client, Error, Fetched, Map, MapContext, Stored};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -129,10 +131,11 @@ pub(crate) async fn read_map(
 impl Change {
     pub(crate) async fn run(mut self, client: &Client) -> Result<Stored, Problem> {
         let client = &*quorum::client(client, self.options.quorum);
-        if !(1..=EDITS_MAX).contains(&self.edits.len()) {
-            let count = self.edits.len();
+        let count = self.edits.len();
+        let sets_lifetime = self.lifetime.lifetime != Lifetime::OfBucket;
+        if count > EDITS_MAX || count == 0 && !sets_lifetime {
             return Err(Problem::invalid(format!(
-                "the change has {count} edits: give it 1 to {EDITS_MAX}"
+                "the change has {count} edits: give it 1 to {EDITS_MAX}, or only a ttl"
             )));
         }
         let replaces = self.edits.iter().any(|edit| !matches!(edit, Edit::Increment(..)));

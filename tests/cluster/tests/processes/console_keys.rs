@@ -99,6 +99,10 @@ fn key_is_downloaded_given_a_lifetime_and_deleted() {
     console.go("#keys/b/map");
     browser.until_shown("Field big: +9007199254740993");
     assert_eq!(texts(&console, ".map td"), json!(["–", "9007199254740993", "Bob", "(+1)"]));
+    browser.select("[name=ttl]");
+    browser.press(&format!("40d{ENTER}"));
+    browser.until_shown("The map now expires in 39 d");
+    assert!(console.stored("b/map")["ttl_ms"].as_u64().unwrap() > 39 * 86_400_000);
     browser.click("Delete…");
     console.dyn_(&["map", "increment", "b/map", "big", "1"]).ok();
     browser.click("Delete the key");

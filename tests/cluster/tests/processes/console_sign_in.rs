@@ -78,7 +78,8 @@ fn users_sign_in_with_tokens_and_certificates() {
          const count = () => (leaks += !document.querySelector('.login'));
          new MutationObserver(count).observe(document.body, {childList: true, subtree: true});",
     );
-    enter_token(&browser, "wrong!");
+    // A token that is cut short is still Base64.
+    enter_token(&browser, &token("bob")[..100]);
     browser.until_shown("it is not the text that");
     assert_eq!(browser.run("return leaks"), 0);
 
