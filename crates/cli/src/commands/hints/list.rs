@@ -18,8 +18,9 @@ use crate::{output, text};
 
 /// List how many hints each node keeps, and for which nodes
 ///
-/// Nodes that do not answer are listed as such: they may keep hints, too. In place of a long list,
-/// a terminal shows a line for each host that has missed writes.
+/// Nodes that do not answer are listed as such. They may keep hints, too, so the exit code is then
+/// 5, except with --watch. In place of a long list, a terminal shows a line for each host that has
+/// missed writes.
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Show a line for each pair of nodes in a terminal, also if there are many
@@ -34,15 +35,28 @@ pub(crate) struct List {
     connection: Connection,
 }
 
+/// The output for one round of questions.
+struct Page {
+    text: String,
+    /// Whether all nodes have answered.
+    is_complete: bool,
+}
+
 impl List {
     pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let client = self.connection.client().await?;
-        self.watch.print(async || self.page(&client).await).await
+        if self.watch.is_on() {
+            return self.watch.print(async || Ok(self.page(&client).await.text)).await;
+        }
+        let page = self.page(&client).await;
+        output::line(page.text)?;
+        Ok(if page.is_complete { Exit::Ok } else { Exit::Unknown })
     }
 
-    async fn page(&self, client: &Client) -> Result<String, CliError> {
+    async fn page(&self, client: &Client) -> Page {
         if self.json {
-            return Ok(json!(report(client).await).to_string());
+            let report = report(client).await;
+            return Page { text: json!(report).to_string(), is_complete: report.complete };
         }
         let (mut rows, mut live) = tokio::join!(glance(client), Live::take(client));
         explain_slow(&live, &mut rows);
@@ -55,7 +69,10 @@ impl List {
         let sick = live.troubles().into_iter().map(|line| line + " (see `dyn diag`)");
         let sick = sick.chain(live.movement().map(|it| it + ": see `dyn transfers`"));
         let lines = table.into_iter().chain([summary(&rows)]).chain(warnings(&rows));
-        Ok(lines.chain(sick).collect::<Vec<_>>().join("\n"))
+        Page {
+            text: lines.chain(sick).collect::<Vec<_>>().join("\n"),
+            is_complete: rows.iter().all(|row| row.answer.is_ok()),
+        }
     }
 }
 
