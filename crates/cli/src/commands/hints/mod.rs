@@ -19,11 +19,14 @@ use crate::nodes::{NodeAnswer, selected_host};
 /// Show or deliver hints: writes that nodes keep for others that were out of reach
 ///
 /// If a home replica is down, another node keeps the write as a hint, and delivers it once the home
-/// replica is back.
+/// replica is back. Without a subcommand, this is `dyn hints list`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Hints {
     #[command(subcommand)]
-    command: HintsCommand,
+    command: Option<HintsCommand>,
+    #[command(flatten)]
+    list: list::List,
 }
 
 #[derive(Debug, Subcommand)]
@@ -35,7 +38,7 @@ enum HintsCommand {
 
 impl Hints {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        match self.command {
+        match self.command.unwrap_or(HintsCommand::List(self.list)) {
             HintsCommand::List(list) => block_on(list.run()),
             HintsCommand::Show(show) => block_on(show.run()),
             HintsCommand::Drain(drain) => block_on(drain.run()),
