@@ -93,6 +93,8 @@ pub fn pairs(
 pub struct Comparison {
     /// The number of partitions whose replicas were all compared, and are equal.
     pub equal: u32,
+    /// The number of skipped partitions of which several replicas were compared, and are equal.
+    pub equal_in_part: u32,
     /// The partitions whose replicas differ, each with its groups of equal ones, the largest first.
     pub differing: BTreeMap<u32, Vec<Replicas>>,
     /// The partitions that differ only because they have not arrived at a new replica yet.
@@ -157,7 +159,11 @@ pub async fn compare_all(client: &Client, only: Option<u32>) -> Result<Compariso
             is_whole = false;
         }
         all.skipped.extend((!is_whole).then_some(id.0));
-        all.equal += u32::from(is_whole && groups.len() == 1);
+        if groups.len() == 1 {
+            let has_pair = groups.values().any(|group| group.nodes.len() > 1);
+            all.equal += u32::from(is_whole);
+            all.equal_in_part += u32::from(!is_whole && has_pair);
+        }
         if groups.len() > 1 {
             let holders = holders.as_deref().unwrap_or_default();
             let held = groups.values().filter(|it| it.nodes.iter().any(|it| holders.contains(it)));

@@ -31,11 +31,10 @@ fn as_text(all: &Comparison) -> String {
         differing.retain(|(partition, _)| !all.arriving.contains(partition));
     }
     let Some((_, first)) = differing.first() else {
-        let equal = text::count(all.equal.into(), "partition");
         return if !all.skipped.is_empty() {
-            format!("no difference was found, but only {equal} could be compared in full")
+            equal_so_far(all)
         } else if all.arriving.is_empty() {
-            format!("all replicas of {equal} are equal")
+            format!("all replicas of {} are equal", text::count(all.equal.into(), "partition"))
         } else {
             let arriving = text::count(all.arriving.len() as u64, "partition");
             format!("no difference was found, except that new replicas still receive {arriving}")
@@ -59,4 +58,19 @@ fn as_text(all: &Comparison) -> String {
         first[0].nodes[0],
         first[1].nodes[0],
     )
+}
+
+/// The result of a comparison that has skipped some replicas, and has found no difference.
+fn equal_so_far(all: &Comparison) -> String {
+    let whole = text::count(all.equal.into(), "partition");
+    let in_part = text::count(all.equal_in_part.into(), "partition");
+    let found = match (all.equal, all.equal_in_part) {
+        (0, 0) => return "no two replicas could be compared".into(),
+        (_, 0) => format!("all replicas of {whole} are equal"),
+        (0, _) => format!("the available replicas of {in_part} are equal"),
+        _ => {
+            format!("all replicas of {whole} are equal, and so are the available ones of {in_part}")
+        }
+    };
+    format!("no difference was found: {found}")
 }
