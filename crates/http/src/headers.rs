@@ -246,6 +246,10 @@ impl Tags {
             Tags::List(tags) => tags.iter().any(|tag| tag == etag),
         }
     }
+
+    fn has_weak(&self) -> bool {
+        matches!(self, Tags::List(tags) if tags.iter().any(|tag| tag.starts_with("W/")))
+    }
 }
 
 impl Condition {
@@ -264,6 +268,21 @@ impl Condition {
     /// Whether `If-Match` holds, or is not given.
     pub(crate) fn matches(&self, etag: &str) -> bool {
         self.one_of.as_ref().is_none_or(|tags| tags.contains(etag))
+    }
+
+    /// The answer if the condition does not hold for a key with this entity tag.
+    pub(crate) fn failure(&self, etag: &str) -> Problem {
+        if self.matches(etag) || !self.one_of.as_ref().is_some_and(Tags::has_weak) {
+            return Problem::condition_failed();
+        }
+        Problem {
+            detail: "If-Match has a weak ETag (W/\"...\"), which never matches: a proxy that \
+                     compresses answers may have changed it"
+                .into(),
+            advice: "Do not repeat the request. Write with `?if_tag=` and the Dynkv-Tag of your \
+                     read, or turn the compression off.",
+            ..Problem::condition_failed()
+        }
     }
 
     /// Whether only `If-None-Match` is given.

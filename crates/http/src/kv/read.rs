@@ -206,7 +206,7 @@ fn unmet(condition: &Condition, fetched: &Fetched) -> Response<Body> {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response
         }
-        false => Problem::condition_failed().into_response(),
+        false => condition.failure(&etag(fetched)).into_response(),
     };
     add_version(&mut response, fetched, context_value(&fetched.context));
     response

@@ -184,11 +184,24 @@ impl Write {
             ReplaceError::Absent(current) => absent(&self.address, &current),
             ReplaceError::Unmet(current) if self.has_only_outdated_context(&current) => Problem {
                 detail: "the condition holds, but Dynkv-Context lacks a value of the key".into(),
-                ..unmet(&current)
+                ..self.unmet(&current)
             },
-            ReplaceError::Unmet(current) => unmet(&current),
+            ReplaceError::Unmet(current) => self.unmet(&current),
             ReplaceError::Write { error, context } => self.failed(*error, context),
         })
+    }
+
+    /// A failed condition, with what the key has instead.
+    fn unmet(&self, current: &Fetched) -> Problem {
+        let etag = etag(current);
+        let problem = match &self.condition {
+            Some(condition) => condition.failure(&etag),
+            None => Problem::condition_failed(),
+        };
+        problem
+            .header(ETAG, &etag)
+            .header(TAG, &current.tag().to_string())
+            .context(&current.context)
     }
 
     fn has_only_outdated_context(&self, current: &Fetched) -> bool {
@@ -210,14 +223,6 @@ impl Write {
             None => error.into(),
         }
     }
-}
-
-/// A failed condition, with what the key has instead.
-fn unmet(current: &Fetched) -> Problem {
-    Problem::condition_failed()
-        .header(ETAG, &etag(current))
-        .header(TAG, &current.tag().to_string())
-        .context(&current.context)
 }
 
 impl Written {

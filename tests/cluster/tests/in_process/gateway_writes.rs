@@ -189,6 +189,22 @@ async fn conditions_and_caching_follow_rfc_9110() {
 }
 
 #[tokio::test]
+async fn refusal_names_a_weak_etag() {
+    let store = Store::start().await;
+    let stored = store.send("PUT", "k", &[], "v").await;
+    let weak = format!("W/{}", stored.header("etag"));
+    for method in ["GET", "PUT", "DELETE"] {
+        for (etag, is_weak) in [(weak.as_str(), true), ("\"other\"", false)] {
+            let answer = store.send(method, "k", &[("if-match", etag)], "").await;
+            let problem = answer.json().to_string();
+            assert_eq!(answer.status, 412, "{problem}");
+            assert_eq!(problem.contains("weak ETag"), is_weak, "{problem}");
+            assert_eq!(problem.contains("if_tag"), is_weak, "{problem}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn grpc_delete_says_that_a_key_is_absent() {
     let store = Store::start().await;
     let delete = DeleteRequest { key: "k".into(), ..Default::default() };
