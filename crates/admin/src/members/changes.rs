@@ -89,6 +89,17 @@ impl<T: FromStr<Err: Display>> FromStr for Setting<T> {
     }
 }
 
+/// Reads the weight of a node: `n1=2`. The plan checks its range.
+pub fn parse_weight(text: &str) -> Result<Setting<u32>, String> {
+    let Setting::<String>(node, weight) = text.parse()?;
+    let wrong = |_| format!("'{weight}' for node {node}: write a whole number from 1 to 100");
+    Ok(Setting(node, weight.parse().map_err(wrong)?))
+}
+
+fn parse_replicas(text: &str) -> Result<u8, String> {
+    text.parse().map_err(|_| format!("'{text}': write a whole number from 1 to 16"))
+}
+
 impl Changes {
     /// Adds a host for each new node that runs at the same address as another new node, or as a
     /// member whose host is known.
@@ -130,7 +141,7 @@ impl Changes {
         for (name, list) in members(request)? {
             match name.as_str() {
                 "region" => changes.region = values(&name, list)?,
-                "replicas" => match values(&name, list)?[..] {
+                "replicas" => match values_with(&name, list, parse_replicas)?[..] {
                     [replicas] => changes.replicas = Some(replicas),
                     _ => return Err(AdminError::Invalid("replicas: give one number".into())),
                 },
@@ -138,7 +149,7 @@ impl Changes {
                 "replace" => changes.replace = values(&name, list)?,
                 "zone" => changes.zone = values(&name, list)?,
                 "host" => changes.host = values(&name, list)?,
-                "weight" => changes.weight = values(&name, list)?,
+                "weight" => changes.weight = values_with(&name, list, parse_weight)?,
                 "leave" => changes.leave = values(&name, list)?,
                 "accept_loss" => changes.accept_loss = values(&name, list)?,
                 "remove" => changes.remove = values(&name, list)?,
@@ -294,9 +305,17 @@ pub(super) fn values<T: FromStr<Err: Display>>(
     name: &str,
     list: Value,
 ) -> Result<Vec<T>, AdminError> {
+    values_with(name, list, |text| text.parse().map_err(|error: T::Err| error.to_string()))
+}
+
+fn values_with<T>(
+    name: &str,
+    list: Value,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<Vec<T>, AdminError> {
     let wrong = |reason: String| AdminError::Invalid(format!("{name}: {reason}"));
     let value = |value: &Value| match value {
-        Value::String(text) => text.parse().map_err(|error: T::Err| wrong(error.to_string())),
+        Value::String(text) => parse(text).map_err(wrong),
         other => Err(wrong(format!("{other} is not a text"))),
     };
     list.as_array().ok_or_else(|| wrong("give a list of texts".into()))?.iter().map(value).collect()
@@ -349,6 +368,11 @@ mod tests {
             (json!({"leave": [3]}), "leave: 3 is not a text"),
             (json!({"leave": ["N3"]}), "leave: "),
             (json!({"weight": ["n3"]}), "NODE=VALUE"),
+            (
+                json!({"weight": ["n3=abc"]}),
+                "'abc' for node n3: write a whole number from 1 to 100",
+            ),
+            (json!({"replicas": ["1.5"]}), "'1.5': write a whole number from 1 to 16"),
             (json!({"stay": ["n3"]}), "no change \"stay\""),
         ] {
             let error = changes(wrong).unwrap_err().to_string();

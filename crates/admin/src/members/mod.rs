@@ -10,7 +10,7 @@ pub mod spec;
 mod whole_hosts;
 
 pub use self::apply::{Applied, Order, apply};
-pub use self::changes::{Changes, Newcomer, Replacement, Setting};
+pub use self::changes::{Changes, Newcomer, Replacement, Setting, parse_weight};
 pub use self::layout::Naming;
 pub use self::plan::*;
 pub use self::risk::Risk;

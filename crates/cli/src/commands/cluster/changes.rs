@@ -1,7 +1,7 @@
 //! Changes of members on the command line.
 
 use clap::Args;
-use dynkv_admin::members::{Changes, Naming, Newcomer, Replacement, Setting};
+use dynkv_admin::members::{Changes, Naming, Newcomer, Replacement, Setting, parse_weight};
 use dynkv_client::ring::NodeId;
 
 /// The changes by kind, in the order in which they are made. Nodes join before others go, so that
@@ -23,7 +23,7 @@ pub(super) struct ChangeOptions {
     #[arg(long, value_name = "NODE=HOST", help_heading = "Changes")]
     host: Vec<Setting<String>>,
     /// Set the weight of a node, 1 to 100: its share of the data relative to others
-    #[arg(long, value_name = "NODE=WEIGHT", help_heading = "Changes")]
+    #[arg(long, value_name = "NODE=WEIGHT", value_parser = parse_weight, help_heading = "Changes")]
     weight: Vec<Setting<u32>>,
     /// Let a node hand over its data and leave
     #[arg(long, value_name = "NODE", help_heading = "Changes")]
