@@ -98,9 +98,13 @@ export function render(redraw) {
             "A plan shows what would move. Nothing changes until you apply it.",
         ),
         form(redraw),
-        h("div", { "aria-live": "polite" }, view.problem && failure(view.problem)),
-        view.plan && plan(redraw),
+        view.plan ? plan(redraw) : refusal(),
     ];
+}
+
+/** Why the latest request has failed. It follows its button, and the focus scrolls it into view. */
+function refusal() {
+    return view.problem && h("div", { id: "refusal", tabindex: -1 }, failure(view.problem));
 }
 
 function form(redraw) {
@@ -145,7 +149,7 @@ async function makePlan(event, redraw) {
     } catch (problem) {
         view.problem = problem;
     }
-    redraw("plan");
+    redraw(view.problem ? "refusal" : "plan");
 }
 
 const time = (ms) => duration(Math.max(ms, 1000));
@@ -178,6 +182,7 @@ function plan(redraw) {
         shares(),
         moves(),
         confirmation(redraw),
+        refusal(),
         h("p", { class: "soft" }, "The same in a shell: ", command(line)),
     );
 }
@@ -281,7 +286,7 @@ async function apply(event, redraw) {
     view.problem = null;
     if (new FormData(event.target).get("typed").trim() !== view.node) {
         view.problem = { message: `That is not ${view.node}`, advice: "Nothing was changed." };
-        return redraw();
+        return redraw("refusal");
     }
     view.isBusy = true;
     redraw();
@@ -289,10 +294,11 @@ async function apply(event, redraw) {
         view.applied = await request("POST", "v1/cluster/apply", view.plan.apply);
         view.plan = null;
     } catch (problem) {
-        view.problem = problem;
+        // The gateway advises to repeat a refused request, but an outdated plan stays outdated.
+        view.problem = problem.code === "refused" ? { message: problem.message } : problem;
     }
     view.isBusy = false;
-    redraw();
+    redraw(view.problem ? "refusal" : "applied");
 }
 
 function applied() {
@@ -301,7 +307,7 @@ function applied() {
     const none = view.applied.replicas_to_move === 0 ? "No data has to move. " : "";
     return h(
         "p",
-        { class: "notice good", role: "status" },
+        { class: "notice good", role: "status", id: "applied", tabindex: -1 },
         `The change is made. ${left > 0 ? moves : none}`,
         h("a", { href: "#ring" }, "Watch the ring"),
     );
