@@ -14,8 +14,9 @@ export const cluster = { playground: null, history: new Map(), isLost: false };
 
 /** Takes over an event. */
 export function learn(event, data) {
+    // A new stream begins with the latest sample, which the page may have counted already.
+    if (event === "load" && data.time_ms !== cluster.load?.time_ms) remember(data.nodes);
     cluster[event] = data;
-    if (event === "load") remember(data.nodes);
     if (cluster.ring && cluster.status && ["ring", "status"].includes(event)) findHosts();
     if (event !== "status") return;
     // Found once, because each drawing asks about each pair of nodes.

@@ -73,10 +73,7 @@ function load(node, top) {
     const samples = cluster.history.get(node) ?? [];
     const last = samples.at(-1);
     const isCurrent = cluster.load?.nodes.some((other) => other.node === node);
-    const errors = samples.reduce((sum, sample, index) => {
-        const seconds = index > 0 ? (sample.time - samples[index - 1].time) / 1000 : 0;
-        return sum + sample.errors_per_second * seconds;
-    }, 0);
+    const errors = samples.reduce((sum, sample) => sum + sample.errors, 0);
     const shown = isCurrent && last ? last : {};
     const rate = shown.requests_per_second;
     const highest = Math.max(0, ...samples.map((sample) => sample.requests_per_second));
@@ -103,7 +100,7 @@ function load(node, top) {
             cell("p50", latency(shown.p50_ms)),
             cell("p99", latency(shown.p99_ms)),
             cell("p99.9", latency(shown.p999_ms)),
-            cell("errors", number(Math.round(errors)), errors >= 0.5),
+            cell("errors", number(errors), errors > 0),
         ),
     ];
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::body::Body;
 use axum::http::Response;
@@ -140,20 +140,27 @@ async fn repeat(
 
 async fn repeat_load(gateway: &Inner, sender: &watch::Sender<Latest>) {
     let mut sampler = LoadSampler::new(gateway.client.clone());
+    let mut previous = Instant::now();
     loop {
         let begun = Instant::now();
+        let seconds = (begun - previous).as_secs_f64();
+        previous = begun;
         let loads = sampler.sample().await;
         let nodes = loads.iter().map(|load| {
             json!({
                 "node": load.node.to_string(),
                 "requests_per_second": load.requests_per_second,
                 "errors_per_second": load.errors_per_second,
+                "errors": (load.errors_per_second * seconds).round() as u64,
                 "p50_ms": load.p50_ms,
                 "p99_ms": load.p99_ms,
                 "p999_ms": load.p999_ms,
             })
         });
-        let bytes = publish(sender, "load", &json!({"nodes": nodes.collect::<Vec<_>>()}));
+        // The time makes each sample an event, also if its numbers equal those of the last one.
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let sample = json!({"time_ms": now.as_millis() as u64, "nodes": Vec::from_iter(nodes)});
+        let bytes = publish(sender, "load", &sample);
         // The first sample is empty, and viewers wait for the second one.
         let interval = if loads.is_empty() { INTERVAL } else { METRICS_INTERVAL };
         sleep_until(begun + pause_after(bytes, interval)).await;
