@@ -14,6 +14,9 @@ export const refusal = () => view.problem;
 
 export function init(redraw) {
     view.redraw = redraw;
+    addEventListener("hashchange", () => {
+        view.problem = null;
+    });
 }
 
 /** Runs actions one after the other. */
@@ -22,7 +25,8 @@ async function act(...actions) {
     try {
         for (const action of actions) cluster.playground = await request("POST", "v1/dev", action);
     } catch (problem) {
-        view.problem = problem;
+        // The gateway's advice is for programs: it names a route.
+        view.problem = { message: problem.message };
     }
     view.redraw();
 }
@@ -32,12 +36,16 @@ const stateOf = (node) => cluster.playground.nodes.find((other) => other.node ==
 /** A button that keeps its place while it has nothing to do. */
 function button(text, isUseful, actions, attributes = {}) {
     const isOff = !isUseful || cluster.isLost;
+    const click = (event) => {
+        // The second click of a double click would repeat the action, or undo it.
+        if (event.detail < 2) act(...actions);
+    };
     return h(
         "button",
         {
             ...attributes,
             "aria-disabled": isOff ? "true" : null,
-            onclick: isOff ? null : () => act(...actions),
+            onclick: isOff ? null : click,
         },
         text,
     );
