@@ -110,9 +110,12 @@ function worstOf(states) {
     return [level, alike < states.length ? `${alike} of ${states.length} ${words}` : words];
 }
 
-/** The nodes that answer, and have had the time to connect to the others. */
+/**
+ * The nodes that serve, and have had the time to connect to the others. A node that does not serve
+ * may refuse connections although the network works, for example after a missed restore.
+ */
 const settled = () =>
-    cluster.status.nodes.filter(({ answers, uptime_ms: up }) => answers && up > CONNECT_MS);
+    cluster.status.nodes.filter(({ serving, uptime_ms: up }) => serving && up > CONNECT_MS);
 
 /** Whether `dyn dev` has cut the connection between two nodes. */
 export const isCut = (one, other) =>
@@ -123,8 +126,8 @@ export const isCut = (one, other) =>
     );
 
 /**
- * The nodes that have no connection to `node`, although both answer the gateway. The nodes notice a
- * cut after some seconds. The page knows at once what `dyn dev` has cut.
+ * The nodes that have no connection to `node`, although both serve. The nodes notice a cut after
+ * some seconds. The page knows at once what `dyn dev` has cut.
  */
 export function strangers(node) {
     if (!settled().some((status) => status.node === node)) return [];
