@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use dynkv_client::Client;
 use dynkv_client::net::PeerName;
-use dynkv_client::proto::ExpiringCredential;
+use dynkv_client::proto::{ExpiringCredential, Revocations};
 use futures_util::future::join_all;
 
 use super::Problem;
@@ -47,8 +47,10 @@ pub(super) fn of_credentials(client: &Client, survey: &Survey, now_s: u64) -> Ve
         ));
     }
     let used = survey.expiring.iter().filter_map(NodeAnswer::answered).flat_map(|(_, it)| it);
+    let mut revocations = Revocations::default();
+    revocations.learn(survey.view.history());
     let mut earliest = BTreeMap::new();
-    for it in BTreeSet::from_iter(used) {
+    for it in BTreeSet::from_iter(used.filter(|it| !is_revoked(it, &revocations))) {
         if it.is_token || it.expiry_s != own_s || it.name != own.name().to_string() {
             earliest.entry((&it.name, it.is_token)).or_insert(it);
         }
@@ -56,11 +58,23 @@ pub(super) fn of_credentials(client: &Client, survey: &Survey, now_s: u64) -> Ve
     problems.extend(BTreeSet::from_iter(earliest.into_values()).into_iter().filter_map(|it| {
         let ExpiringCredential { name, is_token, issued_s, expiry_s, .. } = it;
         let (what, help) = renewal(&name.parse().ok()?, *is_token)?;
+        if now_s > *expiry_s {
+            // Nodes do not note refused attempts, so its holder may well be gone.
+            let what = format!("{what} was used in the last hour, and");
+            let help = format!("if its holder still needs access, {help}");
+            return Some(problem(Advice, "credential", &what, *expiry_s, help));
+        }
         // A credential with a short life is always near its end, and may be renewed by a program.
         let severity = if now_s > issued_s.midpoint(*expiry_s) { Warning } else { Advice };
         Some(problem(severity, "credential", &format!("{what} is in use, and"), *expiry_s, help))
     }));
     problems
+}
+
+/// Whether the credential was revoked by the name of its holder. Nodes report no serial numbers.
+fn is_revoked(credential: &ExpiringCredential, revocations: &Revocations) -> bool {
+    let Ok(PeerName::Client { name, .. }) = credential.name.parse() else { return false };
+    revocations.client_until_s(&name).is_some_and(|until_s| credential.issued_s <= until_s)
 }
 
 /// Names the credential of a client, and says how to renew it with the same rights.

@@ -6,13 +6,14 @@ use std::{
 };
 
 use bytes::Bytes;
+use dynkv_admin::problems::{self, Severity};
 use dynkv_client::{Client, Error};
 use dynkv_http::{Options, grpc::generated::GetRequest};
 use dynkv_net::{
     Class, ConnectError, Credential, Endpoint, Expect, Identity, PeerName, Refusal, Role,
     certs::{CertificateAuthority, Validity},
 };
-use dynkv_proto::{FailureCode, Frame, Revocation, Status};
+use dynkv_proto::{ExpiringCredential, FailureCode, Frame, Revocation, Status};
 use dynkv_sim::world::{World, simulate};
 use dynkv_tests::{
     cluster::{CLUSTER, Cluster, client_name, id},
@@ -39,6 +40,32 @@ fn short() -> Validity {
 
 fn endpoint(identity: Identity) -> Endpoint {
     Endpoint::client(identity, dynkv_net::Options::default()).unwrap()
+}
+
+#[tokio::test]
+async fn only_a_credential_in_force_is_a_warning() {
+    let cluster = Cluster::start(1).await;
+    let admin = cluster.client(Role::Admin).await;
+    let revocation = Revocation::Client { name: "revoked".into(), until_s: now_s() };
+    admin.propose(revocation.to_change(), vec![]).await.unwrap();
+    let token = |name, expiry_s| {
+        let mut token = ExpiringCredential::default();
+        token.name = PeerName::client(CLUSTER, name, Role::Reader).unwrap().to_string();
+        token.is_token = true;
+        token.issued_s = now_s() - 9000;
+        token.expiry_s = expiry_s;
+        token
+    };
+    let soon = now_s() + 900;
+    let used = vec![token("valid", soon), token("revoked", soon), token("old", now_s() - 60)];
+    admin.report_expiring(used).await.unwrap();
+    let problems = problems::report(&admin).await.problems;
+    let severity = |name: &str| {
+        let start = format!("the token of {name} ");
+        problems.iter().find(|it| it.text.starts_with(&start)).map(|it| it.severity)
+    };
+    let expected = [Some(Severity::Warning), None, Some(Severity::Advice)];
+    assert_eq!(["valid", "revoked", "old"].map(severity), expected, "{problems:?}");
 }
 
 #[tokio::test]
