@@ -64,6 +64,8 @@ pub struct Live {
     pub holders: Vec<Option<Vec<NodeId>>>,
     /// The regions that do not answer or do not reach each other, as a sentence.
     pub separation: Option<String>,
+    /// The partitions with a holder that has lost its disk, or was removed.
+    pub(crate) with_lost_holder: BTreeSet<u32>,
     pub(crate) sides: Sides,
 }
 
@@ -86,9 +88,10 @@ impl Live {
 
     pub(crate) fn of(view: &ClusterView, rows: &[NodeStatus], holdings: &Holdings) -> Live {
         let membership = view.membership();
+        let has_disk = |it: &Holder| Holder::of(membership, &it.node).as_ref() == Some(it);
+        let with_lost_holder = holdings.iter().filter(|(_, it)| !it.holders.iter().all(has_disk));
         let holders = |partition| -> Option<Vec<NodeId>> {
-            let has_disk = |it: &&Holder| Holder::of(membership, &it.node).as_ref() == Some(it);
-            let holders = holdings.of(partition)?.holders.iter().filter(has_disk);
+            let holders = holdings.of(partition)?.holders.iter().filter(|it| has_disk(it));
             Some(holders.map(|it| it.node).collect())
         };
         let holders = Vec::from_iter(membership.partitions().ids().map(holders));
@@ -127,6 +130,7 @@ impl Live {
             disk_bytes: answers.map(|status| (status.node.id, status.disk_bytes)).collect(),
             holders,
             separation: Separation::of(membership, rows).text(),
+            with_lost_holder: with_lost_holder.map(|(partition, _)| partition.0).collect(),
             sides,
         }
     }

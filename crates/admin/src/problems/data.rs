@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use dynkv_client::Error;
-use dynkv_client::proto::{HealthReply, HintsReply, Transfer, TransferState, TransfersReply};
+use dynkv_client::proto::{HealthReply, HintsReply, TransferState, TransfersReply};
 use dynkv_client::ring::NodeId;
 
 use super::Problem;
 use super::Severity::{Advice, Critical, Warning};
+use crate::live::Live;
 use crate::nodes::{NodeAnswer, NodeStatus, is_failed_lookup};
 use crate::text;
 use crate::transfers::lost_text;
@@ -128,19 +129,14 @@ pub(super) fn of_losses(rows: &[NodeAnswer<TransfersReply>]) -> Option<Problem> 
     ))
 }
 
-/// Nodes that copy partitions, while no other node serves these partitions in their place. This
-/// happens after the loss of a disk or a node.
-pub fn of_copies(rows: &[NodeAnswer<TransfersReply>]) -> Vec<Problem> {
-    use TransferState::{Received, Receiving, Serving};
-    let answers = || rows.iter().filter_map(NodeAnswer::answered);
-    let partitions = |one: &Transfer| one.partitions.clone();
+/// Nodes that copy partitions after the loss of a disk or a node. In any other move, the former
+/// replicas keep all copies until the new ones serve.
+pub fn of_copies(live: &Live, rows: &[NodeAnswer<TransfersReply>]) -> Vec<Problem> {
+    use TransferState::{Received, Receiving};
     let missing = |(node, reply): (NodeId, &TransfersReply)| {
         let copied = reply.transfers.iter().filter(|one| matches!(one.state, Receiving | Received));
-        let copied: BTreeSet<u32> = copied.flat_map(partitions).collect();
-        let others = answers().flat_map(|(_, other)| &other.transfers);
-        let served = others.filter(|one| one.state == Serving && one.peer == node);
-        let served: BTreeSet<u32> = served.flat_map(partitions).collect();
-        (node, copied.difference(&served).count() as u64)
+        let copied: BTreeSet<u32> = copied.flat_map(|one| one.partitions.clone()).collect();
+        (node, copied.intersection(&live.with_lost_holder).count() as u64)
     };
     let problem = |(node, missing)| {
         let partitions = text::count(missing, "partition");
@@ -152,7 +148,8 @@ pub fn of_copies(rows: &[NodeAnswer<TransfersReply>]) -> Vec<Problem> {
             "start the members that are down, wait, and stop no other node until `dyn node removable NODE` allows it",
         )
     };
-    answers().map(missing).filter(|(_, missing)| *missing > 0).map(problem).collect()
+    let answers = rows.iter().filter_map(NodeAnswer::answered);
+    answers.map(missing).filter(|(_, missing)| *missing > 0).map(problem).collect()
 }
 
 /// Transfers without progress.
@@ -225,7 +222,7 @@ pub(super) fn of_counters(node: NodeId, health: &HealthReply) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use dynkv_client::proto::HintTotals;
+    use dynkv_client::proto::{HintTotals, Transfer};
 
     use super::super::tests::names;
     use super::*;
@@ -344,16 +341,18 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_a_problem_if_no_other_node_serves_meanwhile() {
-        for (old, missing) in [
-            (transfer(TransferState::Serving, "n4", &[1, 2, 3]), None),
-            (transfer(TransferState::Serving, "n4", &[1, 2]), Some("still copies 1 partition:")),
-            (transfer(TransferState::Serving, "n5", &[1, 2]), Some("still copies 3 partitions:")),
+    fn copies_are_a_problem_only_after_a_loss() {
+        for (lost, missing) in [
+            (vec![], None),
+            (vec![3, 4], Some("still copies 1 partition:")),
+            (vec![1, 2, 3], Some("still copies 3 partitions:")),
         ] {
+            let live = Live { with_lost_holder: BTreeSet::from_iter(lost), ..Live::default() };
             let receiving = transfer(TransferState::Receiving, "n1", &[1, 2]);
             let received = transfer(TransferState::Received, "n2", &[2, 3]);
             let n4 = transfers("n4", vec![receiving, received]);
-            let problem = of_copies(&[transfers("n1", vec![old]), n4, no_answer("n2")]).pop();
+            // n1 has answered before or after its part in the move.
+            let problem = of_copies(&live, &[transfers("n1", vec![]), n4, no_answer("n2")]).pop();
             assert_eq!(problem.is_some(), missing.is_some(), "{problem:?}");
             assert!(problem.is_none_or(|problem| problem.text.starts_with(missing.unwrap())));
         }

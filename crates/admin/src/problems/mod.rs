@@ -173,7 +173,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
     problems.extend(data::of_hints(hints));
     problems.extend(data::of_losses(transfers));
     // While a node copies, one problem stands for its copy and its refill.
-    let copies = data::of_copies(transfers);
+    let copies = data::of_copies(&survey.live, transfers);
     problems.retain(|it| it.code != "refill" || copies.iter().all(|copy| copy.node != it.node));
     // Its advice is to wait, which brings no disk back.
     problems.extend(copies.into_iter().filter(|_| !disks_are_missing));

@@ -93,7 +93,7 @@ impl Status {
         let survey = Survey::take_with(client, !has_matrix).await;
         let mut problems = of_members(&survey);
         let Survey { view, status: rows, transfers, hints, holdings, live, .. } = survey;
-        problems.extend(of_copies(&transfers));
+        problems.extend(of_copies(&live, &transfers));
         // The connections are shown below, so people need not read about them in each note.
         problems
             .retain(|it| !output::is_for_people() || !it.is_consequence() || it.code == "warning");
