@@ -216,7 +216,7 @@ impl Live {
     fn cuts(&self) -> Vec<String> {
         const SIDES_MAX: usize = 4;
         let mut sides: BTreeMap<String, Vec<&NodeId>> = BTreeMap::new();
-        for (node, _) in self.conditions.iter().filter(|(_, it)| **it == Condition::CutOff) {
+        for node in self.nodes_with(Condition::CutOff) {
             sides.entry(self.sides.cut_text(node)).or_default().push(node);
         }
         if sides.len() > SIDES_MAX {
@@ -238,9 +238,13 @@ impl Live {
 
     /// A condition with its members, if it has any.
     fn names(&self, condition: Condition) -> Option<String> {
-        let nodes = self.conditions.iter().filter(|(_, it)| **it == condition);
-        let nodes = text::some(nodes.map(|(node, _)| node));
+        let nodes = text::some(self.nodes_with(condition));
         (!nodes.is_empty()).then(|| format!("{}: {nodes}", condition.text()))
+    }
+
+    /// The members that have this condition.
+    pub fn nodes_with(&self, condition: Condition) -> impl Iterator<Item = &NodeId> {
+        self.conditions.iter().filter(move |(_, it)| **it == condition).map(|(node, _)| node)
     }
 }
 

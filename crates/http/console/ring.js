@@ -41,10 +41,12 @@ async function find(redraw) {
     redraw();
 }
 
+/** Whether the copies of a member are out of reach. */
+const isOut = (member) => stateOf(member)[0] === "bad" || member.seen.condition === "cut_off";
+
 export function render(redraw) {
     find(redraw);
     const all = members();
-    const isOut = (member) => stateOf(member)[0] === "bad" || member.seen.condition === "cut_off";
     const down = all.filter(isOut).map(({ node }) => node);
     const mark = view.pointed ?? view.place?.partition;
     const choose = (host) => () => {
@@ -190,8 +192,9 @@ function finder() {
 
 function place() {
     const { position, partition, home_replicas: homes, fallbacks } = view.place;
-    const names = (nodes) =>
-        nodes.flatMap(({ node }, index) => [index > 0 && ", ", nodeName(node)]);
+    const out = new Map(members().filter(isOut).map((member) => [member.node, stateOf(member)]));
+    const name = (node) => [nodeName(node), out.has(node) && [" ", badge(out.get(node))]];
+    const names = (nodes) => nodes.map(({ node }, index) => [index > 0 && ", ", name(node)]);
     return [
         h("p", {}, h("strong", {}, nameOf(view.place)), ` is in partition ${partition}.`),
         h(

@@ -8,6 +8,7 @@ use dynkv_client::ring::NodeId;
 
 use super::Problem;
 use super::Severity::{Advice, Critical, Warning};
+use crate::condition::Condition;
 use crate::live::Live;
 use crate::nodes::{NodeAnswer, NodeStatus, is_failed_lookup};
 use crate::text;
@@ -23,6 +24,7 @@ const HINT_AGE_MS_MAX: u64 = 10 * 60 * 1000;
 /// because they also consider lost disks and regional quorums. If the holders in reach show some,
 /// their number `shown` counts, so that it is the same in all views.
 pub(super) fn of_partitions(
+    live: &Live,
     shown: Option<u64>,
     rows: &[NodeStatus],
     health: &[NodeAnswer<HealthReply>],
@@ -47,9 +49,13 @@ pub(super) fn of_partitions(
             &format!("start {silent}, or repair the network; their logs say why they ended")
         }
     };
+    let cause = match text::some(live.nodes_with(Condition::CutOff)) {
+        nodes if nodes.is_empty() => String::new(),
+        nodes => format!("the network has cut off {nodes}, so "),
+    };
     let text = format!(
-        "most replicas of {} cannot be reached: reads may miss the latest writes or fail",
-        text::count(lost, "partition")
+        "most replicas of {lost} of {} cannot be reached: {cause}reads may miss the latest writes or fail",
+        text::count(live.holders.len() as u64, "partition")
     );
     Some(Problem::of(Critical, "partitions", None, text, help))
 }
@@ -243,15 +249,24 @@ mod tests {
                     HealthReply { partitions_without_majority: lost.into(), ..health(0, 0, 0) },
                 )
             });
-            of_partitions(None, &nodes.map(row), &metrics.collect::<Vec<_>>())
+            let mut live = Live { holders: vec![None; 64], ..Live::default() };
+            if down.is_empty() {
+                live.conditions.insert(id("n1"), Condition::CutOff);
+            }
+            of_partitions(&live, None, &nodes.map(row), &metrics.collect::<Vec<_>>())
         };
         assert_eq!(check(&["n3"], [0, 0, 9]), None);
         // n1 is cut off, but clients reach the others.
         assert_eq!(check(&[], [9, 0, 0]), None);
         let two = check(&["n2", "n3"], [9, 0, 0]).unwrap();
-        assert!(two.text.starts_with("most replicas of 9 partitions"), "{two:?}");
+        assert!(two.text.starts_with("most replicas of 9 of 64 partitions"), "{two:?}");
         assert!(two.help.contains("start n2, n3") && two.severity == Critical, "{two:?}");
-        assert!(check(&[], [9, 8, 7]).unwrap().help.contains("network"));
+        assert!(!two.text.contains("cut off"), "{two:?}");
+        let split = check(&[], [9, 8, 7]).unwrap();
+        assert!(
+            split.text.contains("has cut off n1") && split.help.contains("network"),
+            "{split:?}"
+        );
     }
 
     fn transfer(state: TransferState, peer: &str, partitions: &[u32]) -> Transfer {

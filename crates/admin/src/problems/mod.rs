@@ -155,7 +155,7 @@ fn find(client: &Client, survey: &Survey) -> Vec<Problem> {
         let quorums = survey.holdings.write_quorums();
         problems.extend(nodes::of_writes(status, &quorums, |it| survey.holdings.count_hosts(it)));
         let shown = view.membership().regions().is_empty().then(|| survey.live.without_majority());
-        problems.extend(data::of_partitions(shown, status, health));
+        problems.extend(data::of_partitions(&survey.live, shown, status, health));
         problems.extend(quorums::of_regions(survey));
         problems.extend(quorums::of_seals(survey));
         problems.extend(quorums::of_small_regions(view));
