@@ -50,6 +50,8 @@ pub enum Condition {
     CutOff,
     /// It answers, but serves no requests.
     NotServing,
+    /// It is silent, and has not run since a plan added it. So it has no data.
+    NeverRan,
     /// Neither this client nor another node reaches it.
     Down,
 }
@@ -61,6 +63,7 @@ impl Condition {
             Condition::Joining => "joining",
             Condition::Leaving => "leaving",
             Condition::Slow => "slow",
+            Condition::NeverRan => "never-ran",
             other => other.state().text(),
         }
     }
@@ -73,7 +76,7 @@ impl Condition {
             Condition::DiskFault => State::DiskFault,
             Condition::CutOff => State::CutOff,
             Condition::NotServing => State::NotServing,
-            Condition::Down => State::Down,
+            Condition::NeverRan | Condition::Down => State::Down,
         }
     }
 
@@ -85,10 +88,15 @@ impl Condition {
         rows: &[NodeStatus],
         sides: &Sides,
     ) -> Condition {
-        let Ok(status) = &row.answer else {
-            return if is_late(row, rows) { Condition::Slow } else { Condition::Down };
-        };
         let node = row.info.id;
+        let status = match &row.answer {
+            Ok(status) => status,
+            Err(_) if is_late(row, rows) => return Condition::Slow,
+            Err(error) if is_silence(error) && lacks_first_disk(membership, &node) => {
+                return Condition::NeverRan;
+            }
+            Err(_) => return Condition::Down,
+        };
         let member = membership.member(&node);
         let shares_host = |other: &StatusReply| {
             let both = member.zip(membership.member(&other.node.id));
@@ -112,6 +120,14 @@ impl Condition {
             Condition::Up
         }
     }
+}
+
+/// Whether a plan has added `node`, which has yet to announce a disk. A new member does that first,
+/// and stores nothing before.
+pub fn lacks_first_disk(membership: &Membership, node: &NodeId) -> bool {
+    let mut founders = membership.founding().into_iter().flat_map(|it| &it.members);
+    membership.member(node).is_some_and(|state| state.first_disk.is_none())
+        && founders.all(|founder| founder.id != *node)
 }
 
 /// Whether the round trips between `node` and all `others` are long. Either end may be the cause,

@@ -197,7 +197,7 @@ impl Live {
 
     /// A line for each fault, the worst first, with its members: `down: n1, n2`.
     pub fn troubles(&self) -> Vec<String> {
-        if self.conditions.len() > 1 && self.conditions.values().all(|it| *it == Condition::Down) {
+        if self.conditions.len() > 1 && self.states.values().all(|it| *it == State::Down) {
             return vec!["no node answers: this machine may be overloaded or cut off".into()];
         }
         let faults = self.conditions.values().filter(|it| **it >= Condition::Slow);

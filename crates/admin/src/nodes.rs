@@ -151,6 +151,7 @@ impl Round<'_> {
                     answer = answer => answer,
                     error = given_up => Err(error),
                 };
+                let answer = answer.map_err(|error| without_address(client, node).unwrap_or(error));
                 NodeAnswer { node, answer }
             }
         });
@@ -172,6 +173,13 @@ impl Round<'_> {
             .map(|(info, row)| NodeStatus { info, answer: row.answer })
             .collect()
     }
+}
+
+/// The error for a member whose address is unknown. The client takes its id for a wrong one.
+fn without_address(client: &Client, node: NodeId) -> Option<Error> {
+    let view = client.view();
+    let is_unknown = view.node(&node).is_none() && view.membership().member(&node).is_some();
+    is_unknown.then(|| Error::Connect { message: format!("the address of {node} is not known") })
 }
 
 /// The nodes that are down, according to the first node that answers.
@@ -218,12 +226,18 @@ pub async fn late_after_change(client: &Client, limit: Duration) -> Vec<NodeId> 
     }
 }
 
-/// The members of the cluster; before its founding, all known nodes.
+/// The members of the cluster; before its founding, all known nodes. The address of a member is
+/// empty if neither its plan nor the member has told it.
 pub fn members(view: &ClusterView) -> Vec<NodeInfo> {
     let membership = view.membership();
-    let belongs =
-        |info: &&NodeInfo| !membership.is_founded() || membership.member(&info.id).is_some();
-    view.nodes().filter(belongs).cloned().collect()
+    if !membership.is_founded() {
+        return view.nodes().cloned().collect();
+    }
+    let info = |id| match view.node(&id) {
+        Some(info) => info.clone(),
+        None => NodeInfo { id, address: String::new(), boot: 0, disk: 0, version: String::new() },
+    };
+    membership.members().map(|state| info(state.member.id)).collect()
 }
 
 /// The ids of the [`members`].
@@ -241,7 +255,7 @@ pub fn selected(view: &ClusterView, node: Option<NodeId>) -> Result<Vec<NodeId>,
 
 /// Returns `node` if the cluster knows it.
 pub fn check_known(view: &ClusterView, node: NodeId) -> Result<NodeId, AdminError> {
-    if view.node(&node).is_some() {
+    if view.node(&node).is_some() || view.membership().member(&node).is_some() {
         return Ok(node);
     }
     let known = text::join(view.nodes().map(|info| info.id));

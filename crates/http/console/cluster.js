@@ -86,6 +86,7 @@ const CONDITIONS = {
     disk_fault: ["fair", "disk fault"],
     cut_off: ["fair", "cut off"],
     not_serving: ["bad", "does not serve"],
+    never_ran: ["bad", "never ran"],
     down: ["bad", "down"],
 };
 

@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::apply::Order;
 use super::changes::{Changes, Setting};
 use super::risk::{Risk, check_copies};
+use crate::condition::lacks_first_disk;
 use crate::error::AdminError;
 use crate::nodes::{ANSWER_WITHIN, NodeStatus, ask_status, check_founded, holdings};
 use crate::report::reports;
@@ -190,6 +191,16 @@ impl PlanReport {
         warnings.extend(risks.iter().flat_map(Risk::lines));
         if plan.changes().iter().any(|change| matches!(change, Change::Leave(_))) {
             warnings.push("a leave cannot be cancelled once the plan is applied".into());
+        }
+        for change in plan.changes() {
+            if let Change::Leave(node) = change
+                && unanswered.contains(node)
+                && lacks_first_disk(plan.before(), node)
+            {
+                warnings.push(format!(
+                    "{node} has never run as a member, and only a running node can leave: use `dyn cluster plan --remove {node}`"
+                ));
+            }
         }
         if !without_address.is_empty() {
             warnings.push(format!(

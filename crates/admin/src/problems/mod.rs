@@ -6,6 +6,7 @@
 mod access;
 mod apart;
 mod backups;
+mod changes;
 mod data;
 mod disks;
 mod garbage;
@@ -25,6 +26,7 @@ use dynkv_client::ring::NodeId;
 use serde::Serialize;
 
 pub(crate) use self::access::silent_seeds;
+pub use self::changes::never_ran;
 pub use self::data::{hint_store, of_copies};
 pub use self::garbage::SHORT_GRACE_MS;
 pub use self::nodes::{of_nodes, of_slow};
@@ -141,6 +143,7 @@ pub fn of_members(Survey { view, status, health, live, .. }: &Survey) -> Vec<Pro
     let mut problems = of_nodes(view.digest(), view.features(), status, health);
     problems.extend(of_slow(live, status));
     apart::explain(live, status, &mut problems);
+    changes::explain(live, &mut problems);
     problems
 }
 

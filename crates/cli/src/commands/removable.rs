@@ -3,8 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use dynkv_admin::condition::{Condition, lacks_first_disk};
 use dynkv_admin::hosts::{nodes_ever_of, nodes_of};
+use dynkv_admin::live::Live;
+use dynkv_admin::problems::never_ran;
 use dynkv_admin::restart::{self, Verdict};
+use dynkv_client::Client;
 use dynkv_client::net::slack::slack;
 use dynkv_client::ring::NodeId;
 use serde_json::json;
@@ -12,7 +16,7 @@ use serde_json::json;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::nodes::{answer_time, check_founded, selected_host};
+use crate::nodes::{answer_time, check_founded, member_ids, selected_host};
 use crate::signals::FILES_CHECKED_AFTER;
 use crate::{output, text};
 
@@ -66,7 +70,7 @@ impl Removable {
         let (reasons, warnings) = loop {
             // Each time anew, because nodes of the host may have joined.
             let nodes: Vec<NodeId> = self.nodes.iter().flat_map(of).collect();
-            let (reasons, warnings) = if self.for_restart {
+            let (mut reasons, warnings) = if self.for_restart {
                 let Verdict { reasons, warnings, .. } = restart::check(&client, &nodes).await;
                 (reasons, warnings)
             } else {
@@ -79,6 +83,7 @@ impl Removable {
                 let warning = |why| format!("requests will fail while it is away, because {why}");
                 (reasons, Vec::from_iter(outage.map(warning)))
             };
+            explain_never_ran(&client, &mut reasons).await;
             if reasons.is_empty() || !self.wait {
                 break (reasons, warnings);
             }
@@ -111,5 +116,19 @@ impl Removable {
             })?;
         }
         Ok(Exit::Ok)
+    }
+}
+
+/// Puts the problem of each member that never ran first, in place of the `reasons` that name it.
+async fn explain_never_ran(client: &Client, reasons: &mut Vec<String>) {
+    let view = client.view();
+    let may_exist = member_ids(&view).iter().any(|node| lacks_first_disk(view.membership(), node));
+    if reasons.is_empty() || !may_exist {
+        return;
+    }
+    for node in Live::take(client).await.nodes_with(Condition::NeverRan) {
+        let problem = never_ran(*node);
+        reasons.retain(|reason| !reason.starts_with(&format!("{node}: ")));
+        reasons.insert(0, format!("{problem} ({})", problem.help));
     }
 }

@@ -160,6 +160,7 @@ fn state(live: &Live, row: &NodeStatus) -> &'static str {
         Ok(_) => "not serving",
         Err(Error::Protocol { .. }) => "other version",
         Err(error) if has_expired(error) => "expired",
+        Err(_) if condition == Some(&Condition::NeverRan) => Condition::NeverRan.text(),
         Err(_) if condition.is_some() => Condition::Down.text(),
         Err(_) => "no answer",
     }
