@@ -1,10 +1,12 @@
 // Changes of the members: plans a change, shows what would move, and applies it.
 
 import { request } from "./api.js";
-import { members, moving } from "./cluster.js";
+import { cluster, members } from "./cluster.js";
 import { h } from "./dom.js";
 import { bytes, count, duration, number, sentence } from "./format.js";
 import { command, failure, nodeName } from "./parts.js";
+
+const MOVE_POLL_MS = 1000;
 
 const view = {
     kind: "join",
@@ -293,6 +295,7 @@ async function apply(event, redraw) {
     try {
         view.applied = await request("POST", "v1/cluster/apply", view.plan.apply);
         view.plan = null;
+        followMove(view.applied, redraw);
     } catch (problem) {
         // The gateway advises to repeat a refused request, but an outdated plan stays outdated.
         view.problem = problem.code === "refused" ? { message: problem.message } : problem;
@@ -301,14 +304,30 @@ async function apply(event, redraw) {
     redraw(view.problem ? "refusal" : "applied");
 }
 
+/** Waits for the end of the move. It asks for itself, because events may predate the change. */
+async function followMove(change, redraw) {
+    const isAtRest = (node) => !node.misplaced && node.to_receive + node.to_give_up === 0;
+    while (view.applied === change && !change.hasMoved) {
+        await new Promise((resolve) => setTimeout(resolve, MOVE_POLL_MS));
+        if (cluster.problems.movement || document.hidden) continue;
+        const report = await request("GET", "v1/transfers").catch(() => ({ nodes: [] }));
+        const answers = report.nodes.filter((node) => node.answers);
+        change.hasMoved = answers.length > 0 && answers.every(isAtRest);
+    }
+    redraw();
+}
+
+function stateOfMove() {
+    if (view.applied.replicas_to_move === 0) return "No data has to move.";
+    if (view.applied.hasMoved) return "The move has ended.";
+    return `${cluster.problems.movement ?? "Its data is on the move"}.`;
+}
+
 function applied() {
-    const left = moving().size;
-    const moves = `${count(left, "partition")} ${left === 1 ? "moves" : "move"} now. `;
-    const none = view.applied.replicas_to_move === 0 ? "No data has to move. " : "";
     return h(
         "p",
         { class: "notice good", role: "status", id: "applied", tabindex: -1 },
-        `The change is made. ${left > 0 ? moves : none}`,
+        `The change is made. ${stateOfMove()} `,
         h("a", { href: "#ring" }, "Watch the ring"),
     );
 }

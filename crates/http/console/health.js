@@ -1,6 +1,6 @@
 // Shows the problems that the gateway reports, which are those of `dyn diag`. It decides none.
 
-import { cluster, hintsFor, moving } from "./cluster.js";
+import { cluster, hintsFor } from "./cluster.js";
 import { count, number, printable, sentence } from "./format.js";
 
 /** The severities of `dyn diag`. */
@@ -54,10 +54,8 @@ function backlog(nodes) {
 export function summary() {
     const rates = (cluster.load?.nodes ?? []).map((load) => load.requests_per_second);
     const rate = rates.reduce((sum, each) => sum + each, 0);
-    const moved = moving().size;
-    const parts = [`Every partition has its ${count(cluster.ring.replicas, "replica")}`];
-    if (moved > 0)
-        parts[0] = `${count(moved, "partition")} ${moved === 1 ? "moves" : "move"} to new replicas`;
+    const atRest = `Every partition has its ${count(cluster.ring.replicas, "replica")}`;
+    const parts = [cluster.problems.movement ?? atRest];
     if (rates.length > 0) parts.push(`${number(rate)} requests a second`);
     return parts.join(" · ");
 }
