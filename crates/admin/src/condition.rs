@@ -29,6 +29,13 @@ const MISSED_WITHIN: Duration = Duration::from_secs(6);
 /// How often the witnesses are asked meanwhile.
 const WITNESS_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The words of a new member that has yet to hear of its plan, or to have its disk admitted.
+/// Released nodes send these words, so they cannot change.
+const ENTERS: [&str; 2] = [" is not a member of cluster ", " waits until most hosts know of it"];
+
+/// The words of a node that has handed over all its data, and tells the others before it ends.
+const HAS_LEFT: &str = " has left cluster ";
+
 /// How a member is doing. Greater is worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -81,7 +88,7 @@ impl Condition {
     }
 
     /// The condition of the node in `row`, as far as the statuses of all `rows` tell it. They do
-    /// not tell whether it is joining or refilling.
+    /// not tell whether it still receives partitions.
     pub(crate) fn of(
         membership: &Membership,
         row: &NodeStatus,
@@ -106,7 +113,11 @@ impl Condition {
         // Round trips to other regions are long anyway.
         let regions = membership.regions();
         let near = Vec::from_iter(others.filter(|it| regions.of(&it.node.id) == regions.of(&node)));
-        if !status.serving {
+        if member.is_some_and(|member| is_entering(member, status)) {
+            Condition::Joining
+        } else if status.reason.contains(HAS_LEFT) {
+            Condition::Leaving
+        } else if !status.serving {
             Condition::NotServing
         } else if sides.is_cut_off(&node) {
             Condition::CutOff
@@ -128,6 +139,13 @@ pub fn lacks_first_disk(membership: &Membership, node: &NodeId) -> bool {
     let mut founders = membership.founding().into_iter().flat_map(|it| &it.members);
     membership.member(node).is_some_and(|state| state.first_disk.is_none())
         && founders.all(|founder| founder.id != *node)
+}
+
+/// Whether a new member is about to serve. One that misses another node may wait for ever.
+fn is_entering(member: &MemberState, status: &StatusReply) -> bool {
+    member.first_disk.is_none_or(|disk| disk == status.node.disk)
+        && ENTERS.iter().any(|words| status.reason.contains(words))
+        && status.peers.iter().all(|peer| !peer.suspected)
 }
 
 /// Whether the round trips between `node` and all `others` are long. Either end may be the cause,
@@ -246,18 +264,23 @@ mod tests {
     use super::*;
     use crate::fixtures::{id, node_info, peer, status};
 
-    /// The conditions of n1 to n3, if n1 and n2 see n3 like this.
-    fn conditions(answers: [bool; 3], seen: [PeerStatus; 2]) -> Vec<Condition> {
-        let names = ["n1", "n2", "n3"];
+    const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+
+    fn membership() -> Membership {
         let founding = Founding {
             id: FoundingId::new(7),
             cluster: "c".into(),
             partitions: Default::default(),
             replicas: 3,
-            members: names.map(|name| Member::new(id(name))).to_vec(),
+            members: NAMES.map(|name| Member::new(id(name))).to_vec(),
         };
         let mut history = History::new();
         history.insert(Entry::new(1, id("n1"), Change::Create(founding)).unwrap()).unwrap();
+        Membership::fold(&history)
+    }
+
+    /// The conditions of n1 to n3, if n1 and n2 see n3 like this.
+    fn conditions(answers: [bool; 3], seen: [PeerStatus; 2]) -> Vec<Condition> {
         let [by_n1, by_n2] = seen;
         let peers = [
             vec![peer("n2", true, 0), by_n1],
@@ -265,13 +288,13 @@ mod tests {
             ["n1", "n2"].map(|it| PeerStatus { rtt_us: 600_000, ..peer(it, true, 0) }).to_vec(),
         ];
         let rows = Vec::from_iter((0..3).map(|at| NodeStatus {
-            info: node_info(names[at]),
+            info: node_info(NAMES[at]),
             answer: match answers[at] {
-                true => Ok(status(names[at], peers[at].clone())),
+                true => Ok(status(NAMES[at], peers[at].clone())),
                 false => Err(Error::Connect { message: "silent".into() }),
             },
         }));
-        let membership = Membership::fold(&history);
+        let membership = membership();
         let sides = Sides::of(&membership, &rows);
         rows.iter().map(|row| Condition::of(&membership, row, &rows, &sides)).collect()
     }
@@ -289,6 +312,25 @@ mod tests {
         // This machine is overloaded.
         assert_eq!(conditions([true, false, false], [heard(5000), missed()]), [Up, Slow, Slow]);
         assert_eq!(conditions([false; 3], [heard(0), heard(0)]), [Down; 3]);
+    }
+
+    #[test]
+    fn first_and_last_moments_of_a_member_are_no_fault() {
+        let admitting = "node n3 has a new or restored disk and waits until most hosts know of it";
+        for (reason, phi_milli, expected) in [
+            ("node n3 is not a member of cluster c (members: n1, n2)", 0, Condition::Joining),
+            (admitting, 0, Condition::Joining),
+            (admitting, 9000, Condition::NotServing),
+            ("node n3 has left cluster c, and its id cannot be used", 0, Condition::Leaving),
+            ("the disk of node n3 is an old copy", 0, Condition::NotServing),
+        ] {
+            let mut status = status("n3", vec![peer("n1", false, phi_milli)]);
+            status.serving = false;
+            status.reason = reason.into();
+            let rows = [NodeStatus { info: node_info("n3"), answer: Ok(status) }];
+            let condition = Condition::of(&membership(), &rows[0], &rows, &Sides::default());
+            assert_eq!(condition, expected, "{reason}");
+        }
     }
 
     #[test]

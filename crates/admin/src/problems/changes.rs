@@ -6,13 +6,36 @@ use super::Problem;
 use super::Severity::Warning;
 use crate::condition::Condition;
 use crate::live::Live;
+use crate::nodes::NodeStatus;
 
 /// Corrects the `problems` of such members, which would be faults in any other member.
-pub(super) fn explain(live: &Live, problems: &mut [Problem]) {
+pub(super) fn explain(live: &Live, rows: &[NodeStatus], problems: &mut Vec<Problem>) {
+    problems.retain(|problem| !is_step_of_change(live, rows, problem));
     for problem in problems.iter_mut().filter(|problem| problem.code == "node_down") {
         if let Some(node) = problem.node.filter(|it| live.condition(it) == Condition::NeverRan) {
             *problem = never_ran(node);
         }
+    }
+}
+
+/// Whether a healthy join or leave has this problem for a moment.
+fn is_step_of_change(live: &Live, rows: &[NodeStatus], problem: &Problem) -> bool {
+    let Some(node) = problem.node else { return false };
+    let is_changing =
+        |node: &NodeId| matches!(live.condition(node), Condition::Joining | Condition::Leaving);
+    match problem.code {
+        "not_serving" => is_changing(&node),
+        "view" => live.conditions.keys().any(is_changing),
+        "no_connection" => {
+            let statuses = rows.iter().flat_map(|row| &row.answer);
+            let peers = statuses.filter(|it| it.node.id == node).flat_map(|it| &it.peers);
+            let members = peers.filter(|peer| live.conditions.contains_key(&peer.id));
+            // A connection that does not come about makes its peer suspect within seconds.
+            members
+                .filter(|peer| !peer.connected)
+                .all(|peer| !peer.suspected && (is_changing(&node) || is_changing(&peer.id)))
+        }
+        _ => false,
     }
 }
 

@@ -143,7 +143,7 @@ pub fn of_members(Survey { view, status, health, live, .. }: &Survey) -> Vec<Pro
     let mut problems = of_nodes(view.digest(), view.features(), status, health);
     problems.extend(of_slow(live, status));
     apart::explain(live, status, &mut problems);
-    changes::explain(live, &mut problems);
+    changes::explain(live, status, &mut problems);
     problems
 }
 
