@@ -11,7 +11,9 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::condition::{Condition, ask_witnesses, newcomers};
-use crate::nodes::{NodeStatus, PeerState, Round, glance_time, members, peer_state};
+use crate::nodes::{
+    NodeStatus, PeerState, Round, glance_time, members, peer_state, with_same_members,
+};
 use crate::sides::Sides;
 use crate::{regions, text};
 
@@ -72,6 +74,10 @@ pub struct Live {
 impl Live {
     /// Asks all members. It waits about a second for a silent one.
     pub async fn take(client: &Client) -> Live {
+        with_same_members(client, || Live::take_once(client)).await
+    }
+
+    async fn take_once(client: &Client) -> Live {
         let (limit, asked) = (glance_time(client), Instant::now());
         let mut rows = Round::new(client).status(members(&client.view()), limit, true).await;
         ask_witnesses(client, &mut rows, asked).await;

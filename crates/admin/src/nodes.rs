@@ -240,6 +240,17 @@ pub fn members(view: &ClusterView) -> Vec<NodeInfo> {
     membership.members().map(|state| info(state.member.id)).collect()
 }
 
+/// Repeats `ask` once if the client has learned meanwhile that a node has joined or departed. Such
+/// a node was not asked, or has ended, and would seem to be down.
+pub(crate) async fn with_same_members<F: Future>(
+    client: &Client,
+    ask: impl Fn() -> F,
+) -> F::Output {
+    let before = member_ids(&client.view());
+    let answer = ask().await;
+    if member_ids(&client.view()) == before { answer } else { ask().await }
+}
+
 /// The ids of the [`members`].
 pub fn member_ids(view: &ClusterView) -> Vec<NodeId> {
     members(view).iter().map(|info| info.id).collect()

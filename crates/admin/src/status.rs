@@ -9,13 +9,19 @@ use tokio::time::Instant;
 
 use crate::condition::{Condition, ask_witnesses};
 use crate::live::Live;
-use crate::nodes::{ANSWER_WITHIN, NodeStatus, PeerState, ask_status, peer_state};
+use crate::nodes::{
+    ANSWER_WITHIN, NodeStatus, PeerState, ask_status, peer_state, with_same_members,
+};
 use crate::report::reports;
 use crate::sides::Sides;
 use crate::{features, hosts, regions, text};
 
 /// Asks all members for their state.
 pub async fn report(client: &Client) -> StatusReport {
+    with_same_members(client, || report_once(client)).await
+}
+
+async fn report_once(client: &Client) -> StatusReport {
     let asked = Instant::now();
     let mut rows = ask_status(client, ANSWER_WITHIN).await;
     ask_witnesses(client, &mut rows, asked).await;

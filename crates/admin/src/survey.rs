@@ -15,7 +15,7 @@ use crate::condition::ask_witnesses;
 use crate::live::Live;
 use crate::nodes::{
     NodeAnswer, NodeStatus, Question, Round, answer_time, ask_each, glance_time, holdings,
-    member_ids, members,
+    member_ids, members, with_same_members,
 };
 use crate::problems::silent_seeds;
 use crate::snapshots::{self, SnapshotsReport};
@@ -78,6 +78,10 @@ impl Survey {
     /// If `is_brief`, each status names only the peers in trouble, so that the answers do not grow
     /// with the square of the members. A diagnosis needs all peers.
     pub async fn take_with(client: &Client, is_brief: bool) -> Survey {
+        with_same_members(client, || Survey::take_once(client, is_brief)).await
+    }
+
+    async fn take_once(client: &Client, is_brief: bool) -> Survey {
         let (round, limit, asked) = (Round::new(client), answer_time(client), Instant::now());
         let members = members(&client.view());
         let ids: Vec<NodeId> = members.iter().map(|info| info.id).collect();

@@ -1,5 +1,6 @@
 //! Changes of members, planned and conditional.
 
+use dynkv_admin::problems::{self, Severity};
 use dynkv_client::Client;
 use dynkv_net::Role;
 use dynkv_proto::{Digest, FailureCode, Feature};
@@ -155,6 +156,27 @@ async fn plan_with_weights_and_places_is_applied() {
     agreed(&cluster, 2).await;
     for key in ["a", "b", "c"] {
         assert_eq!(values(&admin.get("b", key).r(3).await.unwrap()), ["v"]);
+    }
+}
+
+#[tokio::test]
+async fn healthy_join_and_leave_are_no_problem() {
+    let mut cluster = started(3).await;
+    cluster.add("n4").await;
+    let client = cluster.client(Role::Admin).await;
+    for (change, members) in
+        [(Change::Join(Member::new(id("n4"))), 4), (Change::Leave(id("n4")), 3)]
+    {
+        let address = cluster.node(id("n4")).info().clone();
+        client.propose(change, vec![address]).await.unwrap();
+        eventually("the move ends", async || {
+            let report = problems::report(&client).await;
+            let problems = report.problems;
+            assert!(problems.iter().all(|it| it.severity == Severity::Advice), "{problems:?}");
+            let is_done = client.view().membership().members().len() == members;
+            (is_done && report.movement.is_none()).then_some(())
+        })
+        .await;
     }
 }
 
