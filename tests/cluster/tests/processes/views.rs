@@ -1,6 +1,8 @@
 //! The views of a cluster in a terminal: of a slow node, and of many hosts.
 #![cfg(target_os = "linux")]
 
+mod pages;
+
 use std::fs;
 use std::path::Path;
 
@@ -47,6 +49,23 @@ fn node_that_its_peers_reach_is_slow_and_not_down() {
     let member = &home.json(&["ring", "show"])["members"][2];
     assert_eq!([&member["state"], &member["condition"]], ["up", "slow"]);
     stop(dev);
+}
+
+#[test]
+#[ignore = "`.ci/run clusters`"]
+fn answers_without_a_node_are_incomplete() {
+    let home = Home::new();
+    let _dev = home.dev();
+    assert!(home.run(&["hints"]).ok().starts_with("no hints: "));
+    let shows = |args: &[&str], code, text: &str| {
+        let ran = home.run(args);
+        ran.code == Some(code) && String::from_utf8_lossy(&ran.stdout).contains(text)
+    };
+    until("the trees are built", || shows(&["merkle", "diff"], 0, "are equal"));
+    home.run(&["dev", "stop", "n3"]).ok();
+    assert!(shows(&["hints", "list"], 5, "n3 did not answer"));
+    assert!(shows(&["hints", "--json"], 5, r#""complete":false"#));
+    assert!(shows(&["merkle", "diff"], 5, "the available replicas of 256 partitions are equal"));
 }
 
 #[test]
