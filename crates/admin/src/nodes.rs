@@ -151,7 +151,6 @@ impl Round<'_> {
                     answer = answer => answer,
                     error = given_up => Err(error),
                 };
-                let answer = answer.map_err(|error| without_address(client, node).unwrap_or(error));
                 NodeAnswer { node, answer }
             }
         });
@@ -173,13 +172,6 @@ impl Round<'_> {
             .map(|(info, row)| NodeStatus { info, answer: row.answer })
             .collect()
     }
-}
-
-/// The error for a member whose address is unknown. The client takes its id for a wrong one.
-fn without_address(client: &Client, node: NodeId) -> Option<Error> {
-    let view = client.view();
-    let is_unknown = view.node(&node).is_none() && view.membership().member(&node).is_some();
-    is_unknown.then(|| Error::Connect { message: format!("the address of {node} is not known") })
 }
 
 /// The nodes that are down, according to the first node that answers.

@@ -11,7 +11,7 @@ import { command, failure } from "./parts.js";
 let caller = null;
 
 /**
- * Asks the gateway whom it takes this page for.
+ * Asks the gateway for the name and the role in the credential of this page.
  * @param {() => void} redraw
  */
 export async function learnCaller(redraw) {

@@ -43,6 +43,10 @@ pub(crate) async fn ask<M: Message, T: Send>(
         Recipient::Node(node) => {
             let view = inner.view();
             if view.node(node).is_none() && !inner.pool.nodes().contains(node) {
+                if view.membership().member(node).is_some() {
+                    let message = format!("the address of {node} is not known");
+                    return Err(Error::Connect { message });
+                }
                 let known: Vec<_> = view.nodes().map(|info| info.id.to_string()).collect();
                 let message = format!(
                     "there is no node {node} in the cluster: use one of {}",

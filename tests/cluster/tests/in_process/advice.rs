@@ -143,7 +143,8 @@ const FOLLOWED: [(&str, &str); 33] = [
 ];
 
 /// The problems without such a test, each with the reason.
-const NOT_FOLLOWED: [(&str, &str); 6] = [
+const NOT_FOLLOWED: [(&str, &str); 7] = [
+    ("redis_refusals", "it stays for an hour after its remedy, and ops/redis/tests causes it"),
     ("suspected", "it passes within seconds, or becomes no_connection, with the same advice"),
     ("history", "it says that entries are never removed"),
     ("few_partitions", "it says that only another cluster helps"),
@@ -154,7 +155,7 @@ const NOT_FOLLOWED: [(&str, &str); 6] = [
 
 /// Other single words in quotes in the source of the problems.
 const NO_CODES: &str = "advice critical day hint lowercase node nothing partition \
-    problem put replica request seed suspects tombstone zone";
+    problem put replica request seed suspects time tombstone zone";
 
 #[test]
 fn advice_of_each_problem_is_followed_by_a_test() {
