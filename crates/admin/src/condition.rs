@@ -98,6 +98,10 @@ impl Condition {
         let node = row.info.id;
         let status = match &row.answer {
             Ok(status) => status,
+            // It has just begun to run, and this client has yet to learn its address.
+            Err(_) if is_late(row, rows) && row.info.address.is_empty() => {
+                return Condition::Joining;
+            }
             Err(_) if is_late(row, rows) => return Condition::Slow,
             Err(error) if is_silence(error) && lacks_first_disk(membership, &node) => {
                 return Condition::NeverRan;
@@ -331,6 +335,21 @@ mod tests {
             let condition = Condition::of(&membership(), &rows[0], &rows, &Sides::default());
             assert_eq!(condition, expected, "{reason}");
         }
+    }
+
+    #[test]
+    fn member_that_only_its_peers_know_is_joining() {
+        let seen = Ok(status("n1", vec![peer("n3", true, 0)]));
+        let mut rows = [
+            NodeStatus {
+                info: node_info("n3"),
+                answer: Err(Error::Connect { message: "".into() }),
+            },
+            NodeStatus { info: node_info("n1"), answer: seen },
+        ];
+        rows[0].info.address.clear();
+        let condition = Condition::of(&membership(), &rows[0], &rows, &Sides::default());
+        assert_eq!(condition, Condition::Joining);
     }
 
     #[test]

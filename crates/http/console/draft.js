@@ -5,7 +5,8 @@
 
 /**
  * A draft is never changed, but replaced. So a save knows whether text was typed after it.
- * @typedef {Value & {ttl?: string}} Draft `ttl` is the new lifetime, as it was typed.
+ * `ttl` is the new lifetime, as it was typed. With `isTaken`, the draft has begun as one sibling.
+ * @typedef {Value & {ttl?: string, isTaken?: boolean}} Draft
  */
 
 /**
@@ -39,5 +40,6 @@ export function merged(siblings, value) {
  * @returns {Draft}
  */
 export function taken(siblings, { value, value_base64, content_type, meta }) {
-    return { value, value_base64, content_type, meta: { ...merged(siblings, "").meta, ...meta } };
+    const allMeta = { ...merged(siblings, "").meta, ...meta };
+    return { value, value_base64, content_type, meta: allMeta, isTaken: true };
 }

@@ -45,6 +45,7 @@ import { lifetimeOf } from "./expiry.js";
  * @property {"sending" | "done" | "not_done" | "unknown"} outcome
  * @property {Problem | null} problem
  * @property {"pending" | "shown" | "missing"} readBack Whether a later read has shown its effect.
+ * @property {boolean} isTold Whether the page of its key has shown its outcome.
  */
 
 /** @type {Map<string, Edit>} By the path of the key. */
@@ -65,7 +66,7 @@ export function editOf(address, redraw) {
     return edit;
 }
 
-/** The keys with unsaved text, or with a write that is on its way. */
+/** The keys with unsaved text, or with a write that is on its way or has failed unseen. */
 export function unfinished() {
     return [...edits.values()].filter((edit) => edit.isUnfinished);
 }
@@ -112,7 +113,13 @@ export class Edit {
     }
 
     get isUnfinished() {
-        return this.draft !== null || this.write?.outcome === "sending";
+        const { draft, write } = this;
+        return draft !== null || (write !== null && write.outcome !== "done" && !write.isTold);
+    }
+
+    /** Notes that the page of this key is being drawn. */
+    show() {
+        if (this.write) this.write.isTold = this.write.outcome !== "sending";
     }
 
     /** The latest write, if it may have taken effect and no read has shown that yet. */
@@ -179,8 +186,9 @@ export class Edit {
      */
     save(read) {
         this.draft = this.value;
-        const { ttl, ...value } = this.draft;
-        this.#send({ op: "put", ...value, ...lifetimeOf(read, ttl) }, read, this.draft);
+        const { value, value_base64, content_type, meta, ttl } = this.draft;
+        const put = { op: "put", value, value_base64, content_type, meta };
+        this.#send({ ...put, ...lifetimeOf(read, ttl) }, read, this.draft);
     }
 
     /**
@@ -211,6 +219,7 @@ export class Edit {
             outcome: "sending",
             problem: null,
             readBack: "pending",
+            isTold: false,
         };
         this.write = write;
         this.#requests++;

@@ -9,7 +9,7 @@ import { siblingList } from "./siblings.js";
 import { excerpt, labelsOf, sizeOf } from "./value.js";
 
 /** @import {Draft} from "./draft.js" */
-/** @import {Edit, Read, Sibling} from "./edit.js" */
+/** @import {Edit, Read} from "./edit.js" */
 /** @import {Properties} from "./properties.js" */
 /** @import {Value} from "./value.js" */
 
@@ -90,9 +90,10 @@ function choices(edit, read, choose) {
 function valueField(edit, { siblings }, choose) {
     const draft = edit.value;
     const { value, content_type, meta } = draft;
-    if (value !== undefined && value.length <= TEXT_MAX) {
-        const isRequired = !mayBeEmpty(edit, siblings);
-        return textField(value, isRequired, (typed) => edit.change({ ...draft, value: typed }));
+    const isTooLong = (value?.length ?? 0) > TEXT_MAX && siblings.some((it) => it.value === value);
+    if (value !== undefined && !isTooLong) {
+        // An empty field is only meant if a text was deleted from it, or an empty one was taken.
+        return textField(value, !draft.isTaken, (typed) => edit.change({ ...draft, value: typed }));
     }
     // The type of a binary value does not suit a text.
     const replace = () => choose({ value: "", meta, ...(value && { content_type }) });
@@ -103,16 +104,6 @@ function valueField(edit, { siblings }, choose) {
         h("ul", { class: "siblings" }, h("li", {}, excerpt(draft, []))),
         h("button", { type: "button", onclick: replace }, "Write text instead"),
     );
-}
-
-/**
- * An empty field is only meant if a text was deleted from it, or an empty sibling was taken.
- * @param {Edit} edit
- * @param {Sibling[]} siblings
- */
-function mayBeEmpty({ draft }, siblings) {
-    if (siblings.length === 1) return (siblings[0].value?.length ?? Infinity) <= TEXT_MAX;
-    return draft !== null && siblings.some(({ value }) => value === "");
 }
 
 /**

@@ -24,6 +24,8 @@ const WATCH_MS = 2000;
 export class KeyPage {
     /** @type {object | null} The versions at each node. */
     #place = null;
+    /** @type {string | undefined} The tag of the read that those versions have followed. */
+    #placeTag;
     /** @type {Read | null} The values whose delete waits for a confirmation. */
     #toDelete = null;
     #isClosed = false;
@@ -53,7 +55,9 @@ export class KeyPage {
         await edit.refresh();
         while (!this.#isClosed && location.hash.startsWith("#keys/")) {
             if (!document.hidden) {
+                const tag = edit.read?.tag;
                 this.#place = await request("GET", path).catch(() => this.#place);
+                this.#placeTag = tag;
                 this.redraw();
                 if (needsRead(edit, this.#place)) await edit.refresh();
             }
@@ -65,6 +69,7 @@ export class KeyPage {
         const { edit } = this;
         const { read, bucket, problem } = edit;
         if (!read || !bucket) return problem && failure(problem);
+        edit.show();
         // A draft stays in view, even if the key has become a map.
         const isEditable = !read.fields || edit.draft;
         return [
@@ -77,7 +82,7 @@ export class KeyPage {
             ),
             read.fields && fieldTable(read.fields, read.siblings),
             isEditable ? editor(edit, read, bucket, this.redraw) : this.mapLifetime.render(read),
-            versions({ read, place: this.#place }),
+            versions({ read, place: this.#placeTag === read.tag ? this.#place : null }),
         ];
     }
 

@@ -8,9 +8,15 @@ import { failure } from "./parts.js";
 
 /** @import {Edit, Read} from "./edit.js" */
 
+const RULE =
+    "The expiry can only get later, and “none” is final, unless the map comes from the Redis " +
+    "port, or its bucket has one_life.";
+
 export class MapLifetime {
     /** @type {"sending" | "done" | Problem | null} What has become of the latest change. */
     #outcome = null;
+    /** @type {number | null | undefined} The expiry before that change. */
+    #formerMs;
 
     /** @param {Edit} edit */
     constructor(edit) {
@@ -46,6 +52,7 @@ export class MapLifetime {
         const submit = (event) => {
             event.preventDefault();
             if (this.#outcome === "sending") return;
+            this.#formerMs = (this.edit.newer ?? read).expires_ms;
             this.#send(String(new FormData(event.target).get("ttl")).trim());
         };
         const field = h("input", { name: "ttl", required: true, autocomplete: "off" });
@@ -59,7 +66,7 @@ export class MapLifetime {
                 h("label", { class: "lifetime" }, "New lifetime, such as 30m, 7d or none", field),
                 h("button", {}, "Set the lifetime"),
             ),
-            h("p", { class: "soft" }, "Only a map with one life can get an earlier expiry."),
+            h("p", { class: "soft" }, RULE),
             h("div", { "aria-live": "polite" }, this.#message(this.edit.newer ?? read)),
         );
     }
@@ -77,6 +84,9 @@ export class MapLifetime {
         if (this.edit.problem) return h("p", {}, "The change is stored.");
         if (!read.fields) return h("p", { class: "notice" }, "The map no longer exists.");
         const left = read.expires_ms ? timeLeft(read, read.expires_ms) : "does not expire";
+        if (read.expires_ms === this.#formerMs) {
+            return h("p", { class: "notice" }, "The lifetime is unchanged.");
+        }
         return h("p", { class: "notice good", "aria-live": "off" }, `The map now ${left}.`);
     }
 }

@@ -62,9 +62,8 @@ export function signInForm(refusal, signIn) {
         h(
             "p",
             {},
-            "An operator makes one with ",
+            "The role reader is enough to look. An operator makes a token with ",
             command("dyn cert token ops --role admin --ca ca"),
-            ". The role reader is enough to look.",
         ),
         refusal && hasTried && failure({ message: refusal.message }),
         h(

@@ -24,7 +24,7 @@ fn is_step_of_change(live: &Live, rows: &[NodeStatus], problem: &Problem) -> boo
     let is_changing =
         |node: &NodeId| matches!(live.condition(node), Condition::Joining | Condition::Leaving);
     match problem.code {
-        "not_serving" => is_changing(&node),
+        "not_serving" | "node_slow" => is_changing(&node),
         "view" => live.conditions.keys().any(is_changing),
         "no_connection" => {
             let statuses = rows.iter().flat_map(|row| &row.answer);

@@ -151,7 +151,7 @@ pub fn of_copies(live: &Live, rows: &[NodeAnswer<TransfersReply>]) -> Vec<Proble
             "few_replicas",
             node,
             format!("still copies {partitions}: until then there is a replica less"),
-            "start the members that are down, wait, and stop no other node until `dyn node removable NODE` allows it",
+            "wait, start any member that is down, and stop no other node until `dyn node removable NODE` allows it",
         )
     };
     let answers = rows.iter().filter_map(NodeAnswer::answered);

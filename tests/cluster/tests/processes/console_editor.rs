@@ -139,6 +139,19 @@ fn delayed_and_cut_saves_lose_no_text() {
     browser.click("Look");
     browser.until("a read", |shown| shown.contains("one value") && !shown.contains("cannot be"));
     console.until_field_has("next");
+
+    // A delete fails after its page was left.
+    browser.run(
+        "const held = new Promise((_, reject) => (window.fail = reject));
+         network = (op, send) => (op === 'delete' ? held : send())",
+    );
+    browser.click("Delete…");
+    browser.click("Delete the key");
+    console.go("#keys/b");
+    browser.until_shown("Bucket b");
+    browser.run("fail(new TypeError('Failed to fetch'))");
+    browser.click("b/cut");
+    browser.until_shown("It is unknown whether the key was deleted");
     assert_eq!(browser.errors(), Vec::<String>::new());
 }
 
@@ -166,6 +179,11 @@ fn empty_long_and_binary_values_are_merged_whole() {
     for difference in ["xmilk", "xeggs", "ff 00 01", "ff 00 02"] {
         assert!(shown.contains(difference), "{difference}: {shown}");
     }
+    // A lifetime alone chooses no sibling.
+    let is_valid = "return document.getElementById('editor').checkValidity()";
+    browser.select("[name=ttl]");
+    browser.press("1h");
+    assert_eq!(browser.run(is_valid), false);
     browser.click("Take this: (empty)");
     browser.click("Save");
     browser.until_shown("one value replaces the 5 siblings");
@@ -176,8 +194,18 @@ fn empty_long_and_binary_values_are_merged_whole() {
     console.go("#keys/default/binary");
     browser.click("Write text instead");
     console.until_field_has("");
-    assert_eq!(browser.run("return document.getElementById('editor').checkValidity()"), false);
+    assert_eq!(browser.run(is_valid), false);
     browser.click("Discard my changes");
     browser.until_shown("ff 00 01");
+
+    // Typed text stays in its field beyond the limit for stored texts.
+    console.batch([json!({"op": "put", "key": "long", "value": "x ".repeat(50_000)})]);
+    console.go("#keys/default/long");
+    console.until_field_has(&"x ".repeat(50_000));
+    browser.select("#value");
+    browser.run("document.getElementById('value').setSelectionRange(0, 0)");
+    browser.press("y");
+    browser.until_shown("Discard my changes");
+    console.until_field_has(&format!("y{}", "x ".repeat(50_000)));
     assert_eq!(browser.errors(), Vec::<String>::new());
 }

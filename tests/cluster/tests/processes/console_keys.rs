@@ -103,6 +103,9 @@ fn key_is_downloaded_given_a_lifetime_and_deleted() {
     browser.press(&format!("40d{ENTER}"));
     browser.until_shown("The map now expires in 39 d");
     assert!(console.stored("b/map")["ttl_ms"].as_u64().unwrap() > 39 * 86_400_000);
+    browser.select("[name=ttl]");
+    browser.press(&format!("5m{ENTER}"));
+    browser.until_shown("The lifetime is unchanged");
     browser.click("Delete…");
     console.dyn_(&["map", "increment", "b/map", "big", "1"]).ok();
     browser.click("Delete the key");
