@@ -31,6 +31,11 @@ class Program(unittest.TestCase):
         self.check(REDIS_URL=east, WEST_URL=west, REDIS_CA="", DYN=str(DYN), DEV=folder)
 
 
-# Only Spring keeps its sessions in hashes.
-regions = ["Program.check_in_two_regions"] if sys.argv[1] == "java" else []
-unittest.main(argv=[sys.argv[0], "Program", *regions])
+if sys.argv[-1].endswith("check_cut.py"):
+    tests = ["Program.check_in_two_regions"]
+elif sys.argv[1] == "java":
+    # Only Spring keeps its sessions in hashes.
+    tests = ["Program", "Program.check_in_two_regions"]
+else:
+    tests = ["Program"]
+unittest.main(argv=[sys.argv[0], *tests])
