@@ -7,12 +7,11 @@ use dynkv_proto::{NodeInfo, TooOld};
 use dynkv_ring::NodeId;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::cluster::NODES;
 use crate::support::{
     notify::ChangeNotifier,
     storage::{Durability, Space, Storage, StorageError},
 };
-
-pub(crate) const NODES: Bytes = Bytes::from_static(b"nodes");
 
 /// The addresses and boot counters of all known nodes, this one included.
 pub(crate) struct Addresses {

@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     cluster::{
+        LoadError,
         serving::{OTHER_CA, Unfounded},
-        state::{Cluster, LoadError},
+        state::Cluster,
         stored_history::HISTORY,
         view::View,
     },

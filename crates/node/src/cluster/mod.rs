@@ -11,6 +11,7 @@
 mod addresses;
 pub(crate) mod disk;
 mod founding;
+mod load_error;
 pub(crate) mod neighbours;
 pub(crate) mod removed;
 mod serving;
@@ -22,14 +23,13 @@ pub(crate) mod torn;
 mod view;
 
 pub(crate) use self::{
-    addresses::NODES,
     founding::{Committed, Promise},
     serving::OTHER_CA,
-    state::{Cluster, HistoryError, carried_over},
-    stored_history::{HISTORY, merge_piece, pieces},
+    state::{Cluster, HistoryError},
+    stored_history::{HISTORY, NODES, carried_over, merge_piece, pieces},
     view::View,
 };
 pub use self::{
+    load_error::LoadError,
     serving::{NotServing, Unfounded},
-    state::LoadError,
 };

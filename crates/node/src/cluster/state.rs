@@ -5,7 +5,6 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use bytes::Bytes;
 use dynkv_net::RevocationList;
 use dynkv_partition::Disk;
 use dynkv_proto::{Level, NodeInfo};
@@ -15,12 +14,13 @@ use thiserror::Error;
 
 use crate::{
     cluster::{
-        addresses::{Addresses, NODES},
+        LoadError,
+        addresses::Addresses,
         disk,
         founding::{Record, Search},
         removed::Removed,
         serving::{LEFT, NotServing},
-        stored_history::{self, StoredHistory},
+        stored_history::StoredHistory,
         view::View,
     },
     partitions::Partitions,
@@ -40,48 +40,6 @@ pub(crate) enum HistoryError {
     NotFounded,
     #[error("the history could not be stored: {0}")]
     Storage(#[from] StorageError),
-}
-
-/// Why a node cannot load what its store says about the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum LoadError {
-    /// The store failed.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    /// The membership history cannot be read.
-    #[error(
-        "the stored membership history cannot be read: {reason}. Keep the data directory: its records may be intact. Put back a copy of it, or replace this node by one with another id, which copies its data from the other replicas"
-    )]
-    History {
-        /// The decoder's message.
-        reason: String,
-    },
-    /// The node's part in founding its cluster cannot be read.
-    #[error(
-        "what this node has promised about the founding of its cluster cannot be read: {reason}: restore the data directory"
-    )]
-    Founding {
-        /// The decoder's message.
-        reason: String,
-    },
-    /// An earlier run has found that the disk is an old copy. It would bring back deleted values.
-    #[error(
-        "the disk {disk:016x} is an old copy: it would bring back deleted values, so it must not be used. Keep it, and start the node with another data directory, which the other replicas fill"
-    )]
-    OldDisk {
-        /// The disk's id.
-        disk: u64,
-    },
-}
-
-/// What an empty store may take over from an old copy that is set aside: the membership history and
-/// the addresses of the nodes.
-pub(crate) fn carried_over(
-    storage: &dyn Storage,
-) -> Result<Vec<(Space, Bytes, Option<Bytes>)>, StorageError> {
-    let nodes = storage.get(Space::Meta, &NODES)?.map(|value| (NODES, value));
-    let carried = stored_history::pieces(storage)?.into_iter().chain(nodes);
-    Ok(carried.map(|(key, value)| (Space::Meta, key, Some(value))).collect())
 }
 
 /// What this node knows about its cluster: the view, the addresses and the configurations.
@@ -291,7 +249,7 @@ impl Cluster {
         if change(&view, &mut history)? == 0 {
             return Ok(false);
         }
-        stored.store(&*self.storage, &view, &history).await.map_err(HistoryError::from)?;
+        stored.store(&*self.storage, &view.history, &history).await.map_err(HistoryError::from)?;
         let grown = view.follow(history);
         // After the history, so that a level that was not stored leaves the way back open. If the
         // node crashes in between, its next start raises the format.

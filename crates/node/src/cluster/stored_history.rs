@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dynkv_ring::History;
 
 use crate::{
-    cluster::{LoadError, View},
+    cluster::LoadError,
     support::storage::{Space, Storage, StorageError, write_durably},
 };
 
@@ -17,6 +17,9 @@ pub(crate) const HISTORY: Bytes = Bytes::from_static(b"history");
 
 /// The prefix of the keys of parts. The number of the part follows, as a `u64` in big-endian order.
 const PARTS: &[u8] = b"history/";
+
+/// The key of the addresses and boot counters of all known nodes.
+pub(crate) const NODES: Bytes = Bytes::from_static(b"nodes");
 
 /// Writes the changes of the history.
 pub(super) struct StoredHistory {
@@ -39,15 +42,15 @@ impl StoredHistory {
         Ok((StoredHistory { next_part }, history))
     }
 
-    /// Stores `grown`, which contains the history of the current `view`.
+    /// Stores `grown`, which contains the `stored` history.
     pub(super) async fn store(
         &mut self,
         storage: &dyn Storage,
-        view: &View,
+        stored: &History,
         grown: &History,
     ) -> Result<(), StorageError> {
         let key = [PARTS, &self.next_part.to_be_bytes()].concat().into();
-        let part = grown.missing_from(&view.history).to_bytes().into();
+        let part = grown.missing_from(stored).to_bytes().into();
         write_durably(storage, vec![(Space::Meta, key, Some(part))]).await?;
         self.next_part += 1;
         Ok(())
@@ -68,4 +71,14 @@ pub(crate) fn pieces(storage: &dyn Storage) -> Result<Vec<(Bytes, Bytes)>, Stora
 pub(crate) fn merge_piece(history: &mut History, piece: &[u8]) -> Result<(), String> {
     let piece = History::from_bytes(piece).map_err(|error| error.to_string())?;
     history.merge(&piece).map(drop).map_err(|error| error.to_string())
+}
+
+/// What an empty store may take over from an old copy that is set aside: the membership history and
+/// the addresses of the nodes.
+pub(crate) fn carried_over(
+    storage: &dyn Storage,
+) -> Result<Vec<(Space, Bytes, Option<Bytes>)>, StorageError> {
+    let nodes = storage.get(Space::Meta, &NODES)?.map(|value| (NODES, value));
+    let carried = pieces(storage)?.into_iter().chain(nodes);
+    Ok(carried.map(|(key, value)| (Space::Meta, key, Some(value))).collect())
 }

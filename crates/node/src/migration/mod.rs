@@ -88,12 +88,29 @@ pub(crate) fn complete(history: &mut History) -> Result<(), HistoryError> {
 #[cfg(test)]
 mod tests {
     use dynkv_proto::Level;
+    use dynkv_ring::{Founding, FoundingId, Member, PartitionCount};
 
     use super::*;
-    use crate::{
-        cluster::tests::founded_at,
-        support::storage::{MemoryStorage, write_durably},
-    };
+    use crate::support::storage::{MemoryStorage, write_durably};
+
+    /// The history of a cluster that has enabled `level`.
+    fn founded(level: Level) -> History {
+        let node = "n1".parse().unwrap();
+        let founding = Founding {
+            id: FoundingId::new(7),
+            cluster: "test".into(),
+            partitions: PartitionCount::MIN,
+            replicas: 1,
+            members: vec![Member::new(node)],
+        };
+        let mut history = History::new();
+        history.insert(Entry::new(0, node, Change::Create(founding)).unwrap()).unwrap();
+        for feature in level.features() {
+            let entry = Entry::new(feature.number.into(), node, feature.to_change());
+            history.insert(entry.unwrap()).unwrap();
+        }
+        history
+    }
 
     /// The history of a store that had `pieces`, after its migration. `None` if it needs none.
     async fn migrated(pieces: &[(&'static str, &History)]) -> Option<History> {
@@ -112,8 +129,8 @@ mod tests {
     #[tokio::test]
     async fn complete_or_empty_store_needs_no_migration() {
         assert_eq!(migrated(&[]).await, None);
-        let old = founded_at(7, Level(7));
-        let all = founded_at(7, Level::FLOOR);
+        let old = founded(Level(7));
+        let all = founded(Level::FLOOR);
         assert_eq!(migrated(&[("history", &all)]).await, None);
         assert_eq!(
             migrated(&[("history", &old), ("history/0", &all.missing_from(&old))]).await,
@@ -123,8 +140,8 @@ mod tests {
 
     #[tokio::test]
     async fn late_node_adds_only_features_that_it_has_missed() {
-        let behind = founded_at(7, Level(7));
-        let ahead = founded_at(7, Level(8));
+        let behind = founded(Level(7));
+        let ahead = founded(Level(8));
         let part = ahead.missing_from(&behind);
         let first = migrated(&[("history", &behind), ("history/0", &part)]).await.unwrap();
         assert!(ahead.missing_from(&first).is_empty());

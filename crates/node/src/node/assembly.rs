@@ -25,7 +25,7 @@ use crate::{
     node::config::Parts,
     peers::{Peers, gossip::GossipState},
     repair::{anti_entropy::AntiEntropy, heal::Healer, hints::HintDelivery, trees::TreeUpkeep},
-    replica::{Replica, hints::Hints, trees::Trees},
+    replica::Replica,
     server::{Emptyings, ReportedRefusals, Server},
     snapshots::SnapshotService,
     space::{DiskReport, count_partitions, follow_quotas, free_expired_values},
@@ -83,7 +83,7 @@ fn load_core(
     level: Level,
 ) -> Result<Arc<Core>, LoadError> {
     let env = Arc::new(env);
-    let metrics = Arc::new(Metrics::new());
+    let metrics = Arc::new(Metrics::default());
     let name = endpoint.identity().name().cluster().to_owned();
     let cluster = Arc::new(Cluster::load(storage.clone(), name, info, level)?);
     if let (None, Some(lost)) = (cluster.founding(), data_dir.as_ref().and_then(DataDir::founding))
@@ -94,9 +94,8 @@ fn load_core(
     cluster.maintain_format_of(&data_dir)?;
     let partitions = cluster.partitions.clone();
     let gossip = Arc::new(GossipState::new(cluster.clone(), &env, metrics.clone()));
-    let hints = Arc::new(Hints::load(storage.clone(), metrics.clone(), hint_bytes_max)?);
-    let trees = Arc::new(Trees::load(storage.clone(), metrics.clone())?);
-    trees.follow(&partitions, &cluster.view());
+    let replica = Replica::load(storage, partitions.clone(), env.clone(), hint_bytes_max)?;
+    replica.trees.follow(&partitions, &cluster.view().membership);
     Ok(Arc::new(Core {
         peers: Peers::new(
             endpoint.clone(),
@@ -105,14 +104,7 @@ fn load_core(
             metrics.clone(),
             env.clone(),
         ),
-        replica: Replica::new(
-            storage,
-            hints,
-            trees,
-            partitions.clone(),
-            env.clone(),
-            metrics.clone(),
-        ),
+        replica,
         background: Background::new(metrics.clone()),
         load: Load::new(&metrics),
         partitions,

@@ -10,8 +10,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::support::{
     data_dir::{DataDir, DataDirError},
-    memory::small_options,
-    storage::{Filler, FjallStorage, Purpose, Space, Storage, StorageError},
+    storage::{Filler, FjallOptions, FjallStorage, Purpose, Space, Storage, StorageError},
 };
 
 /// Why a store was not converted. The node can start as before.
@@ -70,6 +69,11 @@ pub fn convert_store(
     }
     data_dir.end_conversion()?;
     Ok(true)
+}
+
+/// The options for work on the store of a stopped node. They fit the least memory of a node.
+pub(crate) fn small_options() -> FjallOptions {
+    FjallOptions { memtable_bytes: 12 << 20, ..Default::default() }.with_cache(8 << 20)
 }
 
 fn scan(

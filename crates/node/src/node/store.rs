@@ -7,11 +7,10 @@ use dynkv_proto::Level;
 use crate::{
     cluster::{self, LoadError, disk, torn},
     migration::Migration,
-    node::{config::StartError, salvage},
+    node::{config::StartError, conversion::small_options, salvage},
     support::{
         data_dir::{DataDir, DataDirError},
         env::Env,
-        memory::small_options,
         storage::{FjallOptions, FjallStorage, Storage, write_durably},
     },
 };

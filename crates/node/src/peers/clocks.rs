@@ -205,7 +205,7 @@ mod tests {
     }
 
     fn unheard() -> Clocks {
-        Clocks::new(Arc::new(Env::fixed(NOW)))
+        Clocks::new(Arc::new(Env::new(|| NOW, || 0)))
     }
 
     /// The clocks of a node that has heard these other machines.
@@ -247,7 +247,7 @@ mod tests {
         const SLEEP_MS: u64 = 8 * 3_600_000;
         let uptime_ms = Arc::new(AtomicU64::new(5));
         let clock = uptime_ms.clone();
-        let env = Env::fixed(NOW).with_uptime(move || clock.load(Ordering::Relaxed));
+        let env = Env::new(|| NOW, || 0).with_uptime(move || clock.load(Ordering::Relaxed));
         let clocks = Clocks::new(Arc::new(env));
         for node in [1, 2] {
             clocks.sample(id(node), NOW, 5, &machines(&[("", ""); 3]));

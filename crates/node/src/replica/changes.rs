@@ -19,9 +19,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::Instant};
 
-use crate::{
-    replica::record::{parse_record_key, partition_of},
-    support::metrics::Metrics,
+use crate::replica::{
+    Metrics,
+    record::{parse_record_key, partition_of},
 };
 
 /// The bytes of all logs. Each log gets an equal share.
@@ -322,7 +322,7 @@ mod tests {
     use crate::replica::record::record_key;
 
     fn changes() -> Changes {
-        let changes = Changes::new(Arc::new(Metrics::new()));
+        let changes = Changes::new(Arc::default());
         assert_eq!(changes.start("b", || 7), Some((7, 0)));
         changes
     }
@@ -379,7 +379,7 @@ mod tests {
         let before = changes();
         note(&before, "old");
         let [one, other] = [1, 2].map(|run: u64| {
-            let changes = Changes::new(Arc::new(Metrics::new()));
+            let changes = Changes::new(Arc::default());
             let end = changes.restore(before.save().remove(0), run << 40);
             note(&changes, "new");
             (changes, end)
@@ -402,7 +402,7 @@ mod tests {
             _ => None,
         };
         assert_eq!(keys(&before, 0), Some(2));
-        let after = Changes::new(Arc::new(Metrics::new()));
+        let after = Changes::new(Arc::default());
         after.restore(before.save().remove(0), 1 << 40);
         assert_eq!([keys(&after, 0), keys(&after, 1)], [None, Some(1)]);
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use crate::{replica::record::parse_record_key, support::metrics::Metrics};
+use crate::replica::{Metrics, record::parse_record_key};
 
 /// Limit for the records noted. The scrub will find the others again.
 const NOTED_MAX: usize = 10_000;

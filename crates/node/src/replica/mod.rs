@@ -28,6 +28,7 @@ pub(crate) mod hints;
 pub(crate) mod list;
 mod list_many;
 mod merge;
+mod metrics;
 pub(crate) mod promises;
 pub(crate) mod put_ids;
 mod recent;
@@ -47,6 +48,7 @@ pub(crate) use self::{
     hanging::HANGS_AFTER,
     list::{PAGE_BYTES, Page},
     list_many::{ListPlace, earlier},
+    metrics::Metrics,
     store::Replica,
     write::{ToWrite, WrittenVersion},
     write_error::WriteError,

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     replica::{
+        Metrics,
         cache::Cache,
         changes::{Changes, SAVED_LOGS},
         expiring::Expiring,
@@ -26,10 +27,7 @@ use crate::{
             index::{RecordSummary, index_key, index_value, place_of},
         },
     },
-    support::{
-        metrics::Metrics,
-        storage::{Apply, Durability, Space, Storage, StorageError, Transaction},
-    },
+    support::storage::{Apply, Durability, Space, Storage, StorageError, Transaction},
 };
 
 /// The writer of a node's records.

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::{
     partitions::{Partitions, Standing},
     replica::{
+        Metrics,
         actor::Actors,
         crowded::Crowded,
         damaged::Damaged,
@@ -26,7 +27,6 @@ use crate::{
     },
     support::{
         env::Env,
-        metrics::Metrics,
         storage::{ReadFor, Space, Storage, StorageError, read_apart},
     },
 };
@@ -54,15 +54,17 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn new(
+    /// Reads the totals of the hints and the saved trees from `storage`.
+    pub(crate) fn load(
         storage: Arc<dyn Storage>,
-        hints: Arc<Hints>,
-        trees: Arc<Trees>,
         partitions: Arc<Partitions>,
         env: Arc<Env>,
-        metrics: Arc<Metrics>,
-    ) -> Arc<Replica> {
-        Arc::new(Replica {
+        hint_bytes_max: u64,
+    ) -> Result<Arc<Replica>, StorageError> {
+        let metrics = Arc::new(Metrics::default());
+        let hints = Arc::new(Hints::load(storage.clone(), metrics.clone(), hint_bytes_max)?);
+        let trees = Arc::new(Trees::load(storage.clone(), metrics.clone())?);
+        Ok(Arc::new(Replica {
             storage,
             hints,
             records: Records::new(trees.clone(), metrics.clone()),
@@ -80,7 +82,7 @@ impl Replica {
             put_ids: Mutex::new(PutIds::new(Instant::now())),
             env,
             metrics,
-        })
+        }))
     }
 
     /// The incarnation of the versions that this process writes now.

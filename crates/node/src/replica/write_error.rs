@@ -6,8 +6,10 @@ use dynkv_vclock::HybridTime;
 use thiserror::Error;
 
 use crate::{
-    replica::{hints::HintError, put_ids::Superseded, sizes::OverQuota, store::damaged_value},
-    support::{metrics::Metrics, storage::StorageError},
+    replica::{
+        Metrics, hints::HintError, put_ids::Superseded, sizes::OverQuota, store::damaged_value,
+    },
+    support::storage::StorageError,
 };
 
 /// Why no version was written.

@@ -122,8 +122,8 @@ pub(super) fn health(core: &Core) -> HealthReply {
     HealthReply {
         warnings: [core.warnings(), key_warnings(core), Vec::from_iter(unsure)].concat(),
         partitions_without_majority: without_majority(core, &core.cluster.view()) as u64,
-        records_unhealed: core.metrics.records_unhealed.get() as u64,
-        puts_refused_siblings: core.metrics.puts_refused_siblings.get(),
+        records_unhealed: core.replica.metrics.records_unhealed.get() as u64,
+        puts_refused_siblings: core.replica.metrics.puts_refused_siblings.get(),
         requests_refused_memory: core.peers.request_bytes().refused,
     }
 }
@@ -168,7 +168,7 @@ pub(crate) fn metrics(core: &Core, anti_entropy: &AntiEntropy, gc: &GarbageColle
     metrics.request_bytes.set(used as i64);
     metrics.request_bytes_max.set(i64::try_from(max).unwrap_or(i64::MAX));
     metrics.requests_refused_memory.set(refused as i64);
-    metrics.text()
+    metrics.text(&core.replica.metrics)
 }
 
 fn set_credential_expiries(core: &Core) {

@@ -32,8 +32,8 @@ pub(crate) async fn count_partitions(core: Arc<Core>) {
     let (mut drifts, mut tidy_at) = (0, Instant::now());
     loop {
         // After a drift, records may have vanished or changed without a write.
-        let has_drifted = drifts != core.metrics.tree_drifts.get();
-        drifts = core.metrics.tree_drifts.get();
+        let has_drifted = drifts != core.replica.metrics.tree_drifts.get();
+        drifts = core.replica.metrics.tree_drifts.get();
         let is_wrong = |partition: &u32| has_drifted || !core.partitions.holds(*partition);
         sizes.counted().into_iter().filter(is_wrong).for_each(|partition| sizes.forget(partition));
         for partition in uncounted(&core) {

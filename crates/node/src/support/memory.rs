@@ -75,11 +75,6 @@ fn find_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     limits.chain(machine).min()
 }
 
-/// The options for work on the store of a stopped node. They fit the least memory of a node.
-pub(crate) fn small_options() -> FjallOptions {
-    FjallOptions { memtable_bytes: 12 << 20, ..Default::default() }.with_cache(8 << 20)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -407,7 +407,7 @@ impl<'a> Read<'a> {
             self.from_fallback |= answer.digest.is_some();
         }
         for outdated in self.merged.add(answer) {
-            self.core.metrics.states_refused_outdated.inc();
+            self.core.replica.metrics.states_refused_outdated.inc();
             self.decisions.withdraw(outdated);
             self.errors.push(format!(
                 "{}: its answer is older than a round of garbage collection",

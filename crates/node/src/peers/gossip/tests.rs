@@ -43,7 +43,7 @@ fn start_on(
     let cluster = Arc::new(load(storage, info(text, boot, random, address)));
     let counter = std::sync::atomic::AtomicU64::new(random);
     let env = Env::new(|| 0, move || counter.fetch_add(1 << 40, Ordering::Relaxed));
-    let metrics = Arc::new(Metrics::new());
+    let metrics = Arc::new(Metrics::default());
     let gossiper = GossipState::new(cluster.clone(), &env, metrics.clone());
     Run { gossiper, cluster, metrics }
 }

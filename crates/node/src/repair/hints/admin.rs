@@ -68,7 +68,7 @@ impl HintDelivery {
             hints: entries,
             more,
             limit_bytes: hints.limit_bytes,
-            refused_full: core.metrics.hints_refused_full.get(),
+            refused_full: core.replica.metrics.hints_refused_full.get(),
         };
         Ok((reply, Bytes::new()))
     }

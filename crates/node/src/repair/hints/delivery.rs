@@ -190,7 +190,7 @@ async fn deliver(core: &Core, target: NodeId, queued: &QueuedHint) -> Result<(),
         (Some(stamped), None) => stamped,
         (stamped, reason) => {
             tracing::error!(%target, ?reason, "a hint is damaged and is removed: its target lacks a write until anti-entropy has compared the replicas");
-            core.metrics.hints_damaged.inc();
+            core.replica.metrics.hints_damaged.inc();
             return remove(core, target, queued, stamped.map(|stamped| stamped.state))
                 .await
                 .map(drop);

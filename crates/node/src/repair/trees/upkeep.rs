@@ -40,7 +40,7 @@ impl TreeUpkeep {
         let mut ordered: Option<Verifier> = None;
         let mut check_at = Instant::now() + CHECK_PERIOD;
         loop {
-            trees.follow(&core.partitions, &core.cluster.view());
+            trees.follow(&core.partitions, &core.cluster.view().membership);
             build_missing(core).await;
             let mut next = check_at;
             if let Some(number) = self.verification.running() {

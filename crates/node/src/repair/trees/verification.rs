@@ -57,7 +57,7 @@ impl Run {
         self.update_unhealed(core);
         self.state = state;
         self.ended = Some(Instant::now());
-        self.drifts_after = Some(core.metrics.tree_drifts.get());
+        self.drifts_after = Some(core.replica.metrics.tree_drifts.get());
     }
 
     pub(super) fn is_running(&self) -> bool {

@@ -84,7 +84,7 @@ impl TreeUpkeep {
                 followed: BTreeSet::new(),
                 unhealed: BTreeSet::new(),
                 hints_damaged: 0,
-                drifts_before: core.metrics.tree_drifts.get(),
+                drifts_before: core.replica.metrics.tree_drifts.get(),
                 drifts_after: None,
                 errors: 0,
                 last_errors: VecDeque::new(),
@@ -154,7 +154,7 @@ impl TreeUpkeep {
             hints_damaged: run.hints_damaged,
             drifts: run
                 .drifts_after
-                .unwrap_or(core.metrics.tree_drifts.get())
+                .unwrap_or(core.replica.metrics.tree_drifts.get())
                 .saturating_sub(run.drifts_before),
             errors: run.errors,
             last_errors: run.last_errors.iter().cloned().collect(),

@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use crate::{
     partitions::MergeError,
     replica::{
+        Metrics,
         expiring::Expiring,
         hints::{
             layout::{
@@ -27,10 +28,7 @@ use crate::{
         },
         record::{Record, partition_of},
     },
-    support::{
-        metrics::Metrics,
-        storage::{Space, Storage, StorageError, Transaction},
-    },
+    support::storage::{Space, Storage, StorageError, Transaction},
 };
 
 /// Why a hint was not stored.

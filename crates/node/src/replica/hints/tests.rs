@@ -12,6 +12,7 @@ use dynkv_vclock::{CausalContext, HybridTime};
 
 use crate::{
     replica::{
+        Metrics,
         hints::{
             check::{Checked, check_page},
             layout::{hint_key, queue_key},
@@ -19,9 +20,8 @@ use crate::{
         },
         record::Record,
     },
-    support::{
-        metrics::Metrics,
-        storage::{Apply, Durability, MemoryStorage, Space, Storage, StorageError, write_durably},
+    support::storage::{
+        Apply, Durability, MemoryStorage, Space, Storage, StorageError, write_durably,
     },
 };
 
@@ -29,9 +29,7 @@ const LIMIT_BYTES: u64 = 1000;
 
 fn store(storage: &Arc<MemoryStorage>) -> Arc<Hints> {
     let storage: Arc<dyn Storage> = storage.clone();
-    Arc::new(
-        Hints::load(storage, Arc::new(Metrics::new()), LIMIT_BYTES).expect("the store can be read"),
-    )
+    Arc::new(Hints::load(storage, Arc::default(), LIMIT_BYTES).expect("the store can be read"))
 }
 
 fn target() -> NodeId {

@@ -13,15 +13,11 @@ use crate::{
     partitions::Partitions,
     replica::{
         ToWrite,
-        hints::Hints,
         record::Place,
         repair::*,
-        trees::{
-            Trees,
-            index::{Index, ReadAhead, index_key, place_of},
-        },
+        trees::index::{Index, ReadAhead, index_key, place_of},
     },
-    support::{env::Env, metrics::Metrics, storage::MemoryStorage},
+    support::{env::Env, storage::MemoryStorage},
 };
 
 pub(crate) fn replica() -> Arc<Replica> {
@@ -29,17 +25,9 @@ pub(crate) fn replica() -> Arc<Replica> {
 }
 
 pub(crate) fn replica_with(env: Env) -> Arc<Replica> {
-    let (storage, metrics) = (Arc::new(MemoryStorage::default()), Arc::new(Metrics::new()));
-    let hints = Hints::load(storage.clone(), metrics.clone(), 1000).expect("an empty store");
-    let trees = Trees::load(storage.clone(), metrics.clone()).expect("an empty store");
-    Replica::new(
-        storage.clone(),
-        Arc::new(hints),
-        Arc::new(trees),
-        Partitions::alone(storage),
-        Arc::new(env),
-        metrics,
-    )
+    let storage = Arc::new(MemoryStorage::default());
+    let partitions = Partitions::alone(storage.clone());
+    Replica::load(storage, partitions, Arc::new(env), 1000).expect("an empty store")
 }
 
 pub(crate) fn key(name: u8) -> Key {

@@ -8,7 +8,7 @@ use std::{
 use dynkv_merkle::{Rebuild, Tree};
 use dynkv_proto::{Digest, TreePosition};
 
-use crate::support::metrics::Metrics;
+use crate::replica::Metrics;
 
 #[derive(Default)]
 pub(super) struct Book {

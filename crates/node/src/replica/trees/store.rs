@@ -9,24 +9,21 @@ use std::{
 use bytes::{BufMut, Bytes, BytesMut};
 use dynkv_merkle::{Roots, RootsError, Span, Tree};
 use dynkv_proto::{Digest, TreePosition};
-use dynkv_ring::PartitionId;
+use dynkv_ring::{Membership, PartitionId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::{
-    cluster::View,
     partitions::Partitions,
     replica::{
+        Metrics,
         record::RecordAt,
         trees::{
             book::{Book, PartitionTree, Writing},
             index::{RecordSummary, index_key, parse_value, place_of},
         },
     },
-    support::{
-        metrics::Metrics,
-        storage::{Space, Storage, StorageError, Transaction},
-    },
+    support::storage::{Space, Storage, StorageError, Transaction},
 };
 
 /// The prefix of the keys of saved trees in [`Space::Meta`].
@@ -101,8 +98,7 @@ impl Trees {
     }
 
     /// Keeps trees of exactly the partitions that this node stores.
-    pub(crate) fn follow(&self, table: &Partitions, view: &View) {
-        let membership = &view.membership;
+    pub(crate) fn follow(&self, table: &Partitions, membership: &Membership) {
         if !membership.is_founded() {
             return;
         }

@@ -14,6 +14,7 @@ use proptest::prelude::*;
 
 use crate::{
     replica::{
+        Metrics,
         garbage::Garbage,
         record::{RecordAt, record_key},
         records::Records,
@@ -24,12 +25,9 @@ use crate::{
             *,
         },
     },
-    support::{
-        metrics::Metrics,
-        storage::{
-            Apply, Committed, Done, Durability, Overlay, Space, Storage, StorageError,
-            StorageStats, Transaction, Visit,
-        },
+    support::storage::{
+        Apply, Committed, Done, Durability, Overlay, Space, Storage, StorageError, StorageStats,
+        Transaction, Visit,
     },
 };
 
@@ -232,7 +230,7 @@ fn action() -> impl Strategy<Value = Action> {
 }
 
 fn open(storage: &Arc<Stepwise>) -> Arc<Trees> {
-    let trees = Trees::load(storage.clone(), Arc::new(Metrics::new())).unwrap();
+    let trees = Trees::load(storage.clone(), Arc::default()).unwrap();
     let mut book = trees.book();
     book.bits = BITS;
     for partition in 0..1 << BITS {

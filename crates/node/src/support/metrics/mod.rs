@@ -4,14 +4,15 @@
 
 use std::{sync::atomic::AtomicU64, time::Duration};
 
-use parking_lot::Mutex;
 use prometheus_client::{
     encoding::text::{encode_eof, encode_registry},
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
-    registry::Registry,
 };
 
-use crate::support::storage::{DiskProblem, StorageStats};
+use crate::{
+    metrics,
+    support::storage::{DiskProblem, StorageStats},
+};
 
 mod bucket_requests;
 mod heaviest;
@@ -31,28 +32,10 @@ pub(crate) use self::{
     unusual_keys::UnusualKeys,
 };
 
-macro_rules! metrics {
-    ($($field:ident : $ty:ty = $new:expr, $help:literal;)+) => {
-        /// The node's metrics; fields are cheap handles.
-        pub(crate) struct Metrics {
-            registry: Mutex<Registry>,
-            $(pub(crate) $field: $ty,)+
-        }
-
-        impl Metrics {
-            pub(crate) fn new() -> Metrics {
-                let mut registry = Registry::with_prefix("dynkv");
-                $(
-                    let $field: $ty = $new;
-                    registry.register(stringify!($field), $help, $field.clone());
-                )+
-                Metrics { registry: Mutex::new(registry), $($field),+ }
-            }
-        }
-    };
-}
-
 metrics! {
+    /// The metrics of a node, apart from those of its replica.
+    pub(crate) struct Metrics;
+
     requests: Family<RequestLabels, Counter> = Family::default(), "Requests coordinated or forwarded, by operation and outcome";
     bucket_requests: Family<labels::BucketRequestLabels, Counter> = Family::default(), "Requests received from clients, by bucket and access; beyond 64 buckets, the less busy ones count as /other";
     requests_in_flight: Gauge = Gauge::default(), "Requests being coordinated or forwarded now";
@@ -63,32 +46,11 @@ metrics! {
     request_seconds: Family<OperationLabel, Histogram> = Family::new_with_constructor(latency), "Time from a request's arrival to its answer, by operation";
     replica_reads: Counter = Counter::default(), "States of keys read for other nodes";
     replica_writes: Counter = Counter::default(), "States of keys from other nodes that were merged into this node's records";
-    replica_writes_unchanged: Counter = Counter::default(), "States from other nodes whose merge changed nothing";
-    versions_written: Counter = Counter::default(), "Versions written by this node as coordinator";
-    incarnations_renewed: Counter = Counter::default(), "Times that this node chose a new incarnation, the name under which it writes versions, after a failed local write";
-    lww_discarded: Counter = Counter::default(), "Versions in lww buckets that were discarded for one with a later timestamp";
-    puts_refused_siblings: Counter = Counter::default(), "Puts refused at a bucket's sibling limit";
-    timestamps_ahead: Counter = Counter::default(), "Puts that replaced a version with a timestamp far ahead of this node's clock";
-    puts_refused_context_entries: Counter = Counter::default(), "Puts refused at the limit of context entries";
-    puts_refused_condition: Counter = Counter::default(), "Conditional writes refused because the key had changed";
     ballots_repeated: Counter = Counter::default(), "Times that the leader of a conditional write had to ask the replicas for their promises again";
-    map_changes: Counter = Counter::default(), "Changes of maps and sets applied by this node as coordinator";
-    map_changes_refused_full: Counter = Counter::default(), "Changes of maps and sets refused at a limit of their key";
-    puts_repeated: Counter = Counter::default(), "Retries of puts that had been applied already";
     puts_possible_duplicate: Counter = Counter::default(), "Retries of puts for which the node could not tell whether they had been applied already";
     siblings_read: Histogram = Histogram::new([0.0, 1.0, 2.0, 3.0, 5.0, 10.0, 30.0, 100.0]), "Visible versions per key read, without the elements of maps";
-    reads_elsewhere: Counter = Counter::default(), "Reads that the request thread passed to another thread, because they might have to wait for the disk";
-    reads_cached: Counter = Counter::default(), "Records that reads took from the cache of records";
     hedged_reads: Counter = Counter::default(), "Reads that asked further replicas because an answer was late or failed";
     read_repairs: Counter = Counter::default(), "States sent to replicas that had returned an older one";
-    records_damaged: Counter = Counter::default(), "Records that failed a checksum and were not served";
-    records_unhealed: Gauge = Gauge::default(), "Damaged records that have not been healed yet";
-    records_healed: Counter = Counter::default(), "Damaged records replaced by the states of other replicas";
-    dots_clashed: Counter = Counter::default(), "Times that two versions had the same dot, which should be unique; both were kept as siblings";
-    trees_ready: Gauge = Gauge::default(), "Partitions with a Merkle tree";
-    trees_building: Gauge = Gauge::default(), "Partitions whose Merkle tree is being built; they are not compared yet";
-    trees_built: Counter = Counter::default(), "Merkle trees built from the digest index: at the start, after a change of their size, or for a check";
-    tree_drifts: Counter = Counter::default(), "Trees or index entries that differed from the stored records, and were corrected";
     tree_messages: Counter = Counter::default(), "Messages sent by anti-entropy, including states";
     tree_bytes: Counter = Counter::default(), "Bytes of the messages sent by anti-entropy";
     comparisons: Counter = Counter::default(), "Comparisons of replicas (anti-entropy) that this node has started";
@@ -112,15 +74,10 @@ metrics! {
     requests_restarted: Counter = Counter::default(), "Requests that started over, or waited, because their partition changed its members";
     puts_sloppy: Counter = Counter::default(), "Puts acknowledged with the help of fallbacks";
     puts_fallback: Counter = Counter::default(), "Puts coordinated by this node as a fallback, because no home replica was reachable";
-    hints: Gauge = Gauge::default(), "Hints stored for other nodes";
-    hint_bytes: Gauge = Gauge::default(), "Bytes of the states in the hints stored for other nodes";
     oldest_hint_seconds: Gauge = Gauge::default(), "Age of the oldest hint that this node stores; 0 without hints";
     region_lag_seconds: Family<RegionLabel, Gauge<f64, AtomicU64>> = Family::default(), "How far the slowest node of a region is behind this node: the age of the oldest hint for it, or else the usual time of its writes. A region has no value until it has a copy of all its partitions";
-    hints_kept: Counter = Counter::default(), "States stored as hints";
     hints_delivered: Counter = Counter::default(), "Hints delivered to the disks of their targets, and removed";
     hints_changed: Counter = Counter::default(), "Hints that changed during their delivery, and were kept";
-    hints_refused_full: Counter = Counter::default(), "States refused because the hint store was full";
-    hints_damaged: Counter = Counter::default(), "Hints that could not be read, and were removed";
     hints_not_placed: Counter = Counter::default(), "States for unreachable home replicas that no node stored as a hint";
     puts_left_early: Counter = Counter::default(), "Acknowledged puts that stopped waiting for their remaining home replicas, because too many other puts were waiting";
     background_share: Gauge<f64, AtomicU64> = Gauge::default(), "The share of background work in the node's time while clients are active, from 0 to 1";
@@ -136,24 +93,16 @@ metrics! {
     gc_paused: Gauge = Gauge::default(), "Partitions without garbage collection because they wait for a keeper";
     gc_overdue_seconds: Family<CauseLabel, Gauge> = Family::default(), "For how long the oldest garbage could have been removed when this node last searched for it, with the cause: backlog, member, refusal, difference or clock";
     partitions_kept: Gauge = Gauge::default(), "Partitions that this node may hold as a keeper; 0 while every member may hold all";
-    tombstones_dropped: Counter = Counter::default(), "Deleted keys whose last record or hint was removed here";
-    expired_bytes_freed: Counter = Counter::default(), "Bytes of expired values that this node has freed by itself, in records and hints";
-    contexts_compacted: Counter = Counter::default(), "Records and hints whose old context entries were removed here";
-    states_refused_outdated: Counter = Counter::default(), "States refused because they were read before a round of garbage collection";
     disks_set_aside: Counter = Counter::default(), "Times that this node has set its store aside, because the store was an outdated copy that had missed a garbage collection";
     backup_time_seconds: Gauge = Gauge::default(), "The time of the snapshot in the latest complete backup, in seconds since 1970; 0 if the node knows of no backup";
     disks_admitted: Counter = Counter::default(), "Times that the other members have accepted a new disk of this node, for example after the node has joined, has lost its disk or was restored";
     watch_polls: Gauge = Gauge::default(), "Polls of watches that wait or are being answered";
-    watch_logs: Gauge = Gauge::default(), "Buckets whose changes are logged for watches";
-    watch_log_bytes: Gauge = Gauge::default(), "Bytes of the logs of changes for watches";
-    watch_log_dropped: Counter = Counter::default(), "Oldest entries dropped from full logs of changes";
     watch_expiries: Gauge = Gauge::default(), "Watched keys whose next expiry is remembered";
     watch_expiry_rescans: Counter = Counter::default(), "Repeated scans of watched keys, because not all expiries were remembered";
     watch_keys_sent: Counter = Counter::default(), "Changed and listed keys sent to watches";
     watch_gaps: Counter = Counter::default(), "Polls that could not continue from their position, so that their watch lists all keys again";
     watch_refused: Counter = Counter::default(), "Requests of watches refused at the limit of polls, logs or memory";
     emptyings_forgotten: Counter = Counter::default(), "Unfinished emptyings that this node has forgotten, because it remembers only the latest 1,024";
-    put_ids: Gauge = Gauge::default(), "Put ids remembered for retries";
     history_entries: Gauge = Gauge::default(), "Entries of the membership history";
     history_fill: Gauge<f64, AtomicU64> = Gauge::default(), "The share of its room that the history uses: from 0.75 on, changes of buckets are refused";
     store_failed: Gauge = Gauge::default(), "1 if the store has failed, and accepts no writes until it is opened again";
@@ -171,8 +120,6 @@ metrics! {
     bucket_expired_bytes: Family<BucketLabel, Gauge> = Family::default(), "Expired bytes that this node's replicas still store, by bucket";
     bucket_quota_bytes: Family<BucketLabel, Gauge> = Family::default(), "The quota of each of the 64 buckets that are closest to their quotas";
     bucket_quota_used_bytes: Family<BucketLabel, Gauge> = Family::default(), "Bytes of those buckets in the whole cluster, as far as this node knows";
-    writes_refused_quota: Counter = Counter::default(), "Puts and changes of maps refused at the quota of their bucket";
-    writes_refused_expired: Counter = Counter::default(), "Puts and changes of maps refused because too many expired versions wait for a majority of the replicas";
     puts_refused_late: Counter = Counter::default(), "Attempts of puts and deletes refused after their deadline, or because another replica remembered a repetition";
     repetitions_sought: Counter = Counter::default(), "First attempts for which this node asked other replicas whether they had been repeated";
     partitions_uncounted: Gauge = Gauge::default(), "Partitions whose records this node still has to count; the sizes of buckets lack them";
@@ -243,11 +190,12 @@ impl Metrics {
         self.disk_free_bytes.set(i64::try_from(stats.free_bytes).unwrap_or(i64::MAX));
     }
 
-    /// All metrics as OpenMetrics text.
-    pub(crate) fn text(&self) -> String {
+    /// These metrics and those of the node's replica, as OpenMetrics text.
+    pub(crate) fn text(&self, of_replica: &crate::replica::Metrics) -> String {
         let mut text = String::new();
-        let registry = self.registry.lock();
-        encode_registry(&mut text, &registry).expect("writing to a String cannot fail");
+        for registry in [&self.registry, &of_replica.registry] {
+            encode_registry(&mut text, registry).expect("writing to a String cannot fail");
+        }
         encode_eof(&mut text).expect("writing to a String cannot fail");
         text
     }

@@ -6,14 +6,14 @@ use super::{Abandoned, AbandonedLabel, Metrics, Operation, RequestOutcome, Work,
 
 #[track_caller]
 fn check(metrics: &Metrics, sample: &str) {
-    let text = metrics.text();
+    let text = metrics.text(&Default::default());
     assert!(text.contains(&format!("\ndynkv_{sample}\n")), "no {sample} in {text}");
     assert!(text.ends_with("\n# EOF\n"));
 }
 
 #[test]
 fn requests_keep_their_labels() {
-    let metrics = Metrics::new();
+    let metrics = Metrics::default();
     for (operation, outcome, labels) in [
         (Operation::Get, RequestOutcome::Done, r#"operation="Get",outcome="Done""#),
         (Operation::Put, RequestOutcome::NotDone, r#"operation="Put",outcome="NotDone""#),
@@ -27,7 +27,7 @@ fn requests_keep_their_labels() {
 
 #[test]
 fn abandoned_rounds_keep_their_labels() {
-    let metrics = Metrics::new();
+    let metrics = Metrics::default();
     for (reason, label) in [
         (Abandoned::Unreachable, "Unreachable"),
         (Abandoned::Refused, "Refused"),
@@ -40,7 +40,7 @@ fn abandoned_rounds_keep_their_labels() {
 
 #[test]
 fn background_work_keeps_its_labels() {
-    let metrics = Metrics::new();
+    let metrics = Metrics::default();
     for (work, label) in [
         (Work::ReadRepair, "ReadRepair"),
         (Work::HintPlacement, "HintPlacement"),
