@@ -44,21 +44,19 @@ mod membership;
 mod migration;
 mod moves;
 mod node;
-mod partitions;
 mod peers;
 mod repair;
-mod replica;
 mod server;
 mod snapshots;
 mod space;
 mod support;
 mod watch;
 
-use dynkv_store::durable;
-
 pub use cluster::{LoadError, NotServing, Unfounded, disk::is_old as disk_is_old};
+pub use dynkv_replica::env::Env;
+pub use dynkv_replica::notify::ChangeListener;
 #[doc(hidden)]
-pub use durable::create_dir_durably;
+pub use dynkv_store::durable::create_dir_durably;
 pub use membership::JoinError;
 pub use node::conversion::{ConvertError, convert_store};
 pub use node::{HINT_BYTES_MAX, Node, NodeConfig, Parts, StartError, StoreEnd, migrate_store};
@@ -69,12 +67,10 @@ pub use snapshots::{
 };
 pub use support::background::BACKGROUND_SHARE_PERCENT;
 pub use support::data_dir::DataDirError;
-pub use support::env::Env;
 pub use support::memory::{MEMORY_BYTES_MIN, available_memory_bytes};
-pub use support::notify::ChangeListener;
-pub use support::storage;
 
 pub use dynkv_net as net;
+pub use dynkv_store as storage;
 
 #[doc(hidden)]
 pub use {

@@ -3,8 +3,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use dynkv_node::storage::{CONFIGURATIONS, Space};
+use dynkv_node::storage::Space;
 use dynkv_proto::{Actor, Holder, Round};
+use dynkv_replica::partitions::CONFIGURATIONS;
 use dynkv_ring::{NodeId, PartitionId, Position, Ring};
 use dynkv_vclock::Dot;
 use parking_lot::Mutex;

@@ -4,14 +4,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use dynkv_proto::{NodeInfo, TooOld};
+use dynkv_replica::notify::ChangeNotifier;
 use dynkv_ring::NodeId;
+use dynkv_store::{Durability, Space, Storage, StorageError};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::cluster::NODES;
-use crate::support::{
-    notify::ChangeNotifier,
-    storage::{Durability, Space, Storage, StorageError},
-};
 
 /// The addresses and boot counters of all known nodes, this one included.
 pub(crate) struct Addresses {

@@ -1,8 +1,7 @@
 //! What a disk stores about itself: its admission, its former ids, and whether it is an old copy.
 
 use bytes::Bytes;
-
-use crate::support::storage::{Space, Storage, StorageError, Transaction, write_durably};
+use dynkv_store::{Space, Storage, StorageError, Transaction, write_durably};
 
 /// The key of the id of the admitted disk. The entry is on the disk itself, so a wiped disk does
 /// not count as admitted, even under the same id.

@@ -6,17 +6,15 @@
 use bytes::Bytes;
 use dynkv_proto::{Blob, Failure, FailureCode, Features, NodeInfo, Round};
 use dynkv_ring::{FoundingId, History, NodeId};
+use dynkv_store::{Space, Storage, StorageError, write_durably};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    cluster::{
-        LoadError,
-        serving::{OTHER_CA, Unfounded},
-        state::Cluster,
-        stored_history::HISTORY,
-        view::View,
-    },
-    support::storage::{Space, Storage, StorageError, write_durably},
+use crate::cluster::{
+    LoadError,
+    serving::{OTHER_CA, Unfounded},
+    state::Cluster,
+    stored_history::HISTORY,
+    view::View,
 };
 
 const RECORD: Bytes = Bytes::from_static(b"founding");

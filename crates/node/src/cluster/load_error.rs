@@ -1,8 +1,7 @@
 //! The error of a start that cannot use what the store says about the cluster.
 
+use dynkv_store::StorageError;
 use thiserror::Error;
-
-use crate::support::storage::StorageError;
 
 /// Why a node cannot load what its store says about the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

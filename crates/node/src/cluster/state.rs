@@ -8,7 +8,12 @@ use std::sync::{
 use dynkv_net::RevocationList;
 use dynkv_partition::Disk;
 use dynkv_proto::{Level, NodeInfo};
+use dynkv_replica::{
+    notify::{ChangeListener, ChangeNotifier},
+    partitions::Partitions,
+};
 use dynkv_ring::{Departure, Entry, History};
+use dynkv_store::{Space, Storage, StorageError, write_durably};
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
 
@@ -23,12 +28,7 @@ use crate::{
         stored_history::StoredHistory,
         view::View,
     },
-    partitions::Partitions,
-    support::{
-        data_dir::DataDir,
-        notify::{ChangeListener, ChangeNotifier},
-        storage::{Space, Storage, StorageError, write_durably},
-    },
+    support::data_dir::DataDir,
 };
 
 /// Why a change of the history did not take effect.

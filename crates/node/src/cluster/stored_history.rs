@@ -6,11 +6,9 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dynkv_ring::History;
+use dynkv_store::{Space, Storage, StorageError, write_durably};
 
-use crate::{
-    cluster::LoadError,
-    support::storage::{Space, Storage, StorageError, write_durably},
-};
+use crate::cluster::LoadError;
 
 /// The key of the base. The keys of the parts begin with it, too.
 pub(crate) const HISTORY: Bytes = Bytes::from_static(b"history");

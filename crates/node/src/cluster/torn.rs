@@ -10,11 +10,9 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_proto::{Warning, WarningKind};
+use dynkv_store::{Space, Storage, StorageError, write_durably};
 
-use crate::{
-    cluster::disk::{REFILLING, TORN},
-    support::storage::{Space, Storage, StorageError, write_durably},
-};
+use crate::cluster::disk::{REFILLING, TORN};
 
 /// The extension of the file in which the store has kept the batches.
 const NEW: &str = "unreadable";

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{Failure, FailureCode, Frame, Message, Outcome};
+use dynkv_replica::promises::KeyLock;
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use crate::{
     coordinator::trace::Trace,
     core::Core,
-    replica::promises::KeyLock,
     support::metrics::{Metrics, Operation, RequestOutcome, Usage},
 };
 

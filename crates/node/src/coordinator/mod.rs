@@ -24,6 +24,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{ClockReply, Failure, FailureCode, Frame, ReadPurpose, Scope, check_bucket_name};
+use dynkv_replica::put_ids::RETRY_WINDOW;
 use tokio::{sync::Semaphore, time::Instant};
 use tracing::Instrument;
 
@@ -37,7 +38,6 @@ use crate::{
         write::{condition, map},
     },
     core::Core,
-    replica::put_ids::RETRY_WINDOW,
     support::{metrics::Usage, tasks},
 };
 

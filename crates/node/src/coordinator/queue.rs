@@ -14,6 +14,8 @@ use std::{
 };
 
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
+use dynkv_replica::{Replica, record::Key};
+use dynkv_store::Space;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, timeout},
@@ -25,8 +27,6 @@ use crate::{
         write::open_turns::OpenTurns,
     },
     core::Core,
-    replica::{Replica, record::Key},
-    support::storage::Space,
 };
 
 /// A request counts as its length in units, rounded up: disks are as busy with a small one.

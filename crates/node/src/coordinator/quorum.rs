@@ -1,9 +1,8 @@
 //! The quorums of [`dynkv_quorum`], with the ids of nodes.
 
 pub(crate) use dynkv_quorum::{Need, Verdict};
+use dynkv_replica::partitions::Standing;
 use dynkv_ring::NodeId;
-
-use crate::partitions::Standing;
 
 pub(crate) type Contact = dynkv_quorum::Contact<NodeId>;
 pub(crate) type Quorum<'a> = dynkv_quorum::Quorum<'a, NodeId>;

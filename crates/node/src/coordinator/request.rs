@@ -8,6 +8,12 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_proto::{BucketProperties, Failure, FailureCode, Hops, PutId, Request};
+use dynkv_replica::{
+    env::ClusterTime,
+    partitions::Members,
+    put_ids::Attempt,
+    record::{Key, Place},
+};
 use dynkv_ring::{NodeId, PartitionId, Position};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -23,12 +29,7 @@ use crate::{
         Core,
         placement::{exchange, wanted::preference_list},
     },
-    partitions::Members,
-    replica::{
-        put_ids::Attempt,
-        record::{Key, Place},
-    },
-    support::{env::ClusterTime, metrics::Operation},
+    support::metrics::Operation,
 };
 
 /// What a request is about.

@@ -18,21 +18,23 @@ use std::{
 };
 
 use dynkv_proto::{Recoveries, Warning, WarningKind};
+use dynkv_replica::{
+    Replica,
+    env::{ClusterTime, Env},
+    partitions::Partitions,
+};
 use dynkv_ring::{FoundingId, NodeId};
+use dynkv_store::{Apply, Durability, ReadFor, StorageError, Transaction, read_apart};
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
     cluster::{Cluster, neighbours},
-    partitions::Partitions,
     peers::{Peers, expiry_warnings, gossip::GossipState},
-    replica::Replica,
     support::{
         background::{Background, Work},
         data_dir::DataDir,
-        env::{ClusterTime, Env},
         metrics::{Load, Metrics, UnusualKeys},
-        storage::{Apply, Durability, ReadFor, StorageError, Transaction, read_apart},
     },
 };
 

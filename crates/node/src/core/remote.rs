@@ -14,19 +14,19 @@ use dynkv_proto::{
     Conflict, FailureCode, Frame, Marks, PromisedPut, ReplacedState, ReplicaGet, ReplicaGetReply,
     ReplicaPut, ReplicaPutReply,
 };
+use dynkv_replica::{
+    partitions::{MergeError, Standing},
+    promises::Claim,
+    record::{Key, Place},
+};
 use dynkv_ring::NodeId;
+use dynkv_store::StorageError;
 use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::{
     core::Core,
-    partitions::{MergeError, Standing},
     peers::{Patience, PeerError},
-    replica::{
-        promises::Claim,
-        record::{Key, Place},
-    },
-    support::storage::StorageError,
 };
 
 /// Attempts to send a state; each but the first follows a new round of garbage collection.

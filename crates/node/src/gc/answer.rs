@@ -6,8 +6,14 @@ use dynkv_proto::{
     Digest, Failure, FailureCode, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply, GcDecide, GcDrop,
     GcDropReply, GcKey, GcPrepare, GcVotesReply, Marks, Round,
 };
+use dynkv_replica::{
+    Replica,
+    garbage::{Candidate, Changes},
+    partitions::{Part, Written},
+    record::Key,
+};
 use dynkv_ring::NodeId;
-use dynkv_state::JoinStep;
+use dynkv_store::{Apply, Done, Durability, StorageError, Transaction};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -16,17 +22,6 @@ use crate::{
         Core,
         placement::{losses::disk_that_may_return, wanted::are_all_asked},
     },
-    gc::steps::{step_of, with_step},
-    partitions::{Part, Written},
-    replica::{
-        Replica,
-        garbage::record_without_garbage,
-        hints::HintChange,
-        record::{Key, Record, RecordAt, partition_of},
-        records::{NewRecord, RecordChange},
-        sizes::Weight,
-    },
-    support::storage::{Apply, Done, Durability, Space, StorageError, Transaction},
 };
 
 /// Limit for the keys of a round, and for the rounds of a batch.
@@ -48,23 +43,6 @@ pub(crate) enum Refusal {
     Keys,
     #[error(transparent)]
     Storage(#[from] StorageError),
-}
-
-/// A key of a round, with the digest of its state, or of its [`JoinStep`].
-pub(super) struct Candidate {
-    pub(super) at: RecordAt,
-    pub(super) digest: Digest,
-}
-
-/// The changes of a transaction. Call [`committed`](Changes::committed) after the commit.
-#[derive(Default)]
-pub(super) struct Changes {
-    /// The cutoff of the round.
-    cutoff_ms: u64,
-    pub(super) records: Vec<RecordChange>,
-    hints: Vec<HintChange>,
-    tombstones: u64,
-    compacted: u64,
 }
 
 /// A member's vote on one round: the positions of the keys that it does not agree to, and the marks
@@ -273,7 +251,7 @@ async fn drop_piece(core: &Core, mut removal: Removal) -> Result<Removal, Storag
             && let Some(mut decided) = removal.rounds.pop_front()
         {
             keys_left = keys_left.saturating_sub(decided.keys.len());
-            match replica.drop_within(tx, &mut decided, removal.cutoff_ms) {
+            match drop_within(&replica, tx, &mut decided, removal.cutoff_ms) {
                 Ok(of_round) => changes.push(of_round),
                 Err(refusal) => {
                     removal.refusal = Some(refusal);
@@ -300,6 +278,41 @@ async fn drop_piece(core: &Core, mut removal: Removal) -> Result<Removal, Storag
     answered.await.unwrap_or(Err(StorageError::Closed))
 }
 
+/// Removes the garbage of a round. Leaves the keys in `decided` that need another commit.
+fn drop_within(
+    replica: &Replica,
+    tx: &mut Transaction<'_>,
+    decided: &mut Decided,
+    cutoff_ms: u64,
+) -> Result<Changes, Refusal> {
+    let Decided { partition, round, ref mut keys } = *decided;
+    let (may_drop, marks) = replica
+        .partitions
+        .look(partition, |it| (it.rules.may_drop(round), it.rules.durable_marks()));
+    // Nothing is dropped before its round is decided.
+    if !may_drop {
+        return Err(Refusal::Promised(marks));
+    }
+    let targets = replica.hints.targets().ok_or(Refusal::Hints)?;
+    // The ids of later changes are still accepted, so they must not be forgotten.
+    let mut changes = Changes::new(cutoff_ms.min(round.floor_ms()));
+    replica.forget_copy_at(tx, partition, keys.iter().map(|key| &key.at.record));
+    while let Some(candidate) = keys.front() {
+        let record = replica.drop_record(tx, candidate, &mut changes);
+        let hints =
+            targets.iter().map(|target| replica.drop_hint(tx, candidate, *target, &mut changes));
+        match [record].into_iter().chain(hints).find_map(Result::err) {
+            Some(StorageError::CommitFull) => break,
+            // A copy that cannot be read, or for which the disk has no room, stays for a later
+            // round. It does not keep the other keys from being removed.
+            Some(error) => tracing::debug!(%error, "garbage was not removed"),
+            None => {}
+        }
+        keys.pop_front();
+    }
+    Ok(changes)
+}
+
 fn candidates(core: &Core, partition: u32, keys: Vec<GcKey>) -> Result<Vec<Candidate>, Refusal> {
     if keys.len() > KEYS_MAX {
         return Err(Refusal::Keys);
@@ -314,185 +327,6 @@ fn candidates(core: &Core, partition: u32, keys: Vec<GcKey>) -> Result<Vec<Candi
         (key.partition.0 == partition).then(|| Candidate { at: key.at(), digest })
     });
     candidate.collect::<Option<Vec<_>>>().ok_or(Refusal::Keys)
-}
-
-impl Changes {
-    /// Reports that the changes are committed. Returns their number.
-    pub(super) fn committed(self, replica: &Replica) -> u32 {
-        let dropped = self.records.len() + self.hints.len();
-        self.records.into_iter().for_each(RecordChange::committed);
-        self.hints.into_iter().for_each(HintChange::committed);
-        replica.metrics.tombstones_dropped.inc_by(self.tombstones);
-        replica.metrics.contexts_compacted.inc_by(self.compacted);
-        dropped as u32
-    }
-}
-
-impl Replica {
-    /// Whether the candidate's state is the only one that this node has of the key, in its record
-    /// and in all hints.
-    ///
-    /// A damaged record counts as the state that the index names, because both were written
-    /// together. If it counted as different, a deleted key with a damaged record could not be
-    /// collected before it was healed. And if the other replicas have removed their records
-    /// already, there is nothing to heal it from.
-    pub(super) fn has_only(
-        &self,
-        tx: &Transaction<'_>,
-        candidate: &Candidate,
-        targets: &[NodeId],
-    ) -> bool {
-        let Candidate { at, digest } = candidate;
-        let Ok(indexed) = self.trees.indexed(tx, at) else { return false };
-        let may_join = JoinStep::may_have(*digest);
-        let is_it = match read_record(tx, at) {
-            Ok(Some(record)) => record.digest().is_ok_and(|held| {
-                let has_step = || step_of(&record).is_some_and(|(it, _)| it.digest() == *digest);
-                indexed == Some(held) && (held == *digest || may_join && has_step())
-            }),
-            // A reset relies on finding each sum at any majority of the home replicas.
-            Ok(None) if may_join && self.partitions.holds(partition_of(&at.record)) => false,
-            // A missing record that the index names is damaged, too.
-            Ok(None) => indexed.is_none_or(|indexed| indexed == *digest),
-            Err(StorageError::Damaged { .. }) => indexed == Some(*digest),
-            Err(_) => false,
-        };
-        if !is_it {
-            return false;
-        }
-        targets.iter().all(|target| match self.hints.get(tx, &at.record, target) {
-            Ok(Some(hint)) => hint.record.digest() == Ok(*digest),
-            Ok(None) => true,
-            Err(_) => false,
-        })
-    }
-
-    /// Removes the garbage of a round. Leaves the keys in `decided` that need another commit.
-    fn drop_within(
-        &self,
-        tx: &mut Transaction<'_>,
-        decided: &mut Decided,
-        cutoff_ms: u64,
-    ) -> Result<Changes, Refusal> {
-        let Decided { partition, round, ref mut keys } = *decided;
-        let (may_drop, marks) = self
-            .partitions
-            .look(partition, |it| (it.rules.may_drop(round), it.rules.durable_marks()));
-        // Nothing is dropped before its round is decided.
-        if !may_drop {
-            return Err(Refusal::Promised(marks));
-        }
-        let targets = self.hints.targets().ok_or(Refusal::Hints)?;
-        // The ids of later changes are still accepted, so they must not be forgotten.
-        let mut changes =
-            Changes { cutoff_ms: cutoff_ms.min(round.floor_ms()), ..Changes::default() };
-        self.forget_copy_at(tx, partition, keys.iter().map(|key| &key.at.record));
-        while let Some(candidate) = keys.front() {
-            let record = self.drop_record(tx, candidate, &mut changes);
-            let hints =
-                targets.iter().map(|target| self.drop_hint(tx, candidate, *target, &mut changes));
-            match [record].into_iter().chain(hints).find_map(Result::err) {
-                Some(StorageError::CommitFull) => break,
-                // A copy that cannot be read, or for which the disk has no room, stays for a later
-                // round. It does not keep the other keys from being removed.
-                Some(error) => tracing::debug!(%error, "garbage was not removed"),
-                None => {}
-            }
-            keys.pop_front();
-        }
-        Ok(changes)
-    }
-
-    pub(super) fn drop_record(
-        &self,
-        tx: &mut Transaction<'_>,
-        candidate: &Candidate,
-        changes: &mut Changes,
-    ) -> Result<(), StorageError> {
-        let Candidate { at, digest } = candidate;
-        let record = match read_record(tx, at) {
-            Ok(Some(record)) => record,
-            Ok(None) | Err(StorageError::Damaged { .. }) => {
-                return self.drop_damaged(tx, candidate, changes);
-            }
-            Err(error) => return Err(error),
-        };
-        let held = record.digest()?;
-        if let Some(joined) = with_step(&record, *digest) {
-            changes.records.push(self.records.put(tx, at, Some(held), &joined)?);
-            changes.compacted += 1;
-            return Ok(());
-        }
-        // Only the state that all members have agreed on is dropped.
-        if held != *digest {
-            return Ok(());
-        }
-        let weight = Weight::of(&record.decode_state()?);
-        let change = match record_without_garbage(&record, changes.cutoff_ms)? {
-            Some((left, _)) if left.state == record.state => return Ok(()),
-            Some((left, state)) => {
-                let left = NewRecord::new(left, &state, Some(weight));
-                self.records.put(tx, at, Some(held), &left).inspect(|_| changes.compacted += 1)?
-            }
-            None => {
-                changes.tombstones += 1;
-                self.records.remove(tx, at, held, Some(&weight))
-            }
-        };
-        changes.records.push(change);
-        Ok(())
-    }
-
-    /// Removes a damaged or missing record if the index says that it consists of garbage only.
-    /// Other damaged records stay until they are healed from the other replicas: if they were
-    /// removed, reads would miss their live values until then.
-    fn drop_damaged(
-        &self,
-        tx: &mut Transaction<'_>,
-        candidate: &Candidate,
-        changes: &mut Changes,
-    ) -> Result<(), StorageError> {
-        let Candidate { at, digest } = candidate;
-        let indexed = self.trees.summary(tx, at)?;
-        if indexed.is_some_and(|indexed| {
-            indexed.digest == *digest && indexed.garbage.leaves_nothing_at(changes.cutoff_ms)
-        }) {
-            changes.tombstones += 1;
-            changes.records.push(self.records.remove(tx, at, *digest, None));
-        }
-        Ok(())
-    }
-
-    fn drop_hint(
-        &self,
-        tx: &mut Transaction<'_>,
-        candidate: &Candidate,
-        target: NodeId,
-        changes: &mut Changes,
-    ) -> Result<(), StorageError> {
-        let Candidate { at, digest } = candidate;
-        let Some(hint) = self.hints.get(tx, &at.record, &target)? else { return Ok(()) };
-        if hint.record.digest()? != *digest {
-            return Ok(());
-        }
-        let delta = match record_without_garbage(&hint.record, changes.cutoff_ms)? {
-            Some((left, _)) => {
-                let shortened = self.hints.shorten(tx, &at.record, target, &hint, left)?;
-                changes.compacted += 1;
-                shortened
-            }
-            None => {
-                changes.tombstones += 1;
-                self.hints.remove(tx, &at.record, target, &hint)
-            }
-        };
-        changes.hints.push(delta);
-        Ok(())
-    }
-}
-
-fn read_record(tx: &Transaction<'_>, at: &RecordAt) -> Result<Option<Record>, StorageError> {
-    tx.get(Space::Records, &at.record)?.map(Record::decode).transpose()
 }
 
 /// The failure that tells the issuer the reason.

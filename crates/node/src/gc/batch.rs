@@ -6,6 +6,7 @@ use std::{
 };
 
 use dynkv_proto::GcKey;
+use dynkv_store::StorageError;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -17,10 +18,7 @@ use crate::{
         overdue::{Delays, USUAL_MS_MAX},
         urgency::Urgency,
     },
-    support::{
-        background::{Permit, Work},
-        storage::StorageError,
-    },
+    support::background::{Permit, Work},
 };
 
 /// The pause after a page of the index: this many times as long as reading it took, and at least

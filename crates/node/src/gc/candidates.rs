@@ -4,23 +4,18 @@ use std::{sync::Arc, time::Duration};
 
 use dynkv_merkle::Span;
 use dynkv_proto::{GcKey, State, TreePosition};
+use dynkv_replica::{
+    Replica,
+    env::{CLOCK_ERROR_MS_MAX, ClusterTime},
+    garbage::CUTOFF_MARGIN_MS,
+    record::{Record, parse_record_key},
+    trees::index::{self, Indexed},
+};
+use dynkv_state::Garbage;
+use dynkv_store::{Space, StorageError};
 use tokio::time::Instant;
 
-use crate::{
-    cluster::View,
-    core::Core,
-    replica::{
-        Replica,
-        garbage::{CUTOFF_MARGIN_MS, Garbage},
-        record::{Record, parse_record_key},
-        trees::index::{self, Indexed},
-    },
-    support::{
-        background::Work,
-        env::{CLOCK_ERROR_MS_MAX, ClusterTime},
-        storage::{Space, StorageError},
-    },
-};
+use crate::{cluster::View, core::Core, support::background::Work};
 
 /// Index entries read at once.
 const PAGE: usize = 512;
@@ -188,11 +183,10 @@ pub(super) fn is_due(
 #[cfg(test)]
 mod tests {
     use dynkv_proto::{Actor, ChangeId, PutId};
-    use dynkv_state::{Change, Delivery, Facts, Operation, Put};
+    use dynkv_state::{Change, Delivery, Facts, Operation, Put, garbage_in};
     use dynkv_vclock::CausalContext;
 
     use super::*;
-    use crate::replica::garbage::garbage_in;
 
     #[test]
     fn taken_map_keeps_its_tombstone_like_a_deleted_one() {

@@ -5,7 +5,13 @@
 use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
 
 use dynkv_proto::{GcKey, Overdue, OverdueCause};
+use dynkv_replica::{
+    record::{Key, parse_record_key},
+    trees::index::RecordSummary,
+};
 use dynkv_ring::{NodeId, PartitionId};
+use dynkv_state::Garbage;
+use dynkv_store::StorageError;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -28,12 +34,6 @@ use crate::{
         service::GarbageCollector,
         urgency::Debt,
     },
-    replica::{
-        garbage::Garbage,
-        record::{Key, parse_record_key},
-        trees::index::RecordSummary,
-    },
-    support::storage::StorageError,
 };
 
 /// Limits for the time between two passes over all partitions. Between them, it is a sixteenth of

@@ -7,15 +7,17 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_proto::GcKey;
+use dynkv_replica::{
+    Replica,
+    garbage::step_of,
+    record::{Record, parse_record_key, partition_of},
+};
+use dynkv_store::Space;
 use tokio::time::sleep;
 
 use crate::{
-    gc::{issue::missing, rounds::collect, service::GarbageCollector, steps::step_of},
-    replica::{
-        Replica,
-        record::{Record, parse_record_key, partition_of},
-    },
-    support::{background::Work, storage::Space},
+    gc::{issue::missing, rounds::collect, service::GarbageCollector},
+    support::background::Work,
 };
 
 /// The pause before each batch. It lets the sums reach all replicas.

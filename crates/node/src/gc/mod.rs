@@ -7,8 +7,8 @@
 //! `pool` joins the small batches of several nodes. `rounds` runs rounds for them through `member`,
 //! and `answer` is a member's part in a round. `urgency` lets a pass keep up with the writers, and
 //! `overdue` tells operators if it does not. `refusals` lets it wait while a change spreads.
-//! `partitions` stores what a member has promised, agreed to and seen decided,
-//! `replica::garbage` removes garbage from a state, and `admission` admits new disks.
+//! `dynkv-replica` stores what a member has promised, agreed to and seen decided, and removes the
+//! garbage. `admission` admits new disks.
 //!
 //! Each part uses only parts in lower rows. `*` stands for the other files.
 //!
@@ -40,13 +40,6 @@ mod pool;
 mod refusals;
 mod rounds;
 mod service;
-mod steps;
-#[cfg(test)]
-mod tally_tests;
-#[cfg(test)]
-mod tests;
-#[cfg(test)]
-mod timed_tests;
 mod urgency;
 
 pub(crate) use self::service::GarbageCollector;

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use dynkv_proto::{GcDecide, GcDrop, GcKey, GcPrepare, OverdueCause, Round};
+use dynkv_replica::{env::CLOCK_ERROR_MS_MAX, garbage::CUTOFF_MARGIN_MS};
 use dynkv_ring::{NodeId, PartitionId};
 use dynkv_state::JoinStep;
 use futures_util::future::join_all;
@@ -17,11 +18,7 @@ use crate::{
         candidates::expected_cutoff_ms,
         member::{Member, Votes},
     },
-    replica::garbage::CUTOFF_MARGIN_MS,
-    support::{
-        env::CLOCK_ERROR_MS_MAX,
-        metrics::{Abandoned, AbandonedLabel},
-    },
+    support::metrics::{Abandoned, AbandonedLabel},
 };
 
 /// The round of one partition.

@@ -42,7 +42,7 @@ pub(super) struct Urgency {
 impl Debt {
     pub(super) fn new(core: &Core) -> Debt {
         let doomed = core.replica.records.doomed();
-        Debt { doomed, removed: core.metrics.tombstones_dropped.get(), keys: 0 }
+        Debt { doomed, removed: core.replica.metrics.tombstones_dropped.get(), keys: 0 }
     }
 
     /// Adds three keys for each two that clients have doomed, and subtracts the removed ones.

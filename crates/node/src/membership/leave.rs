@@ -6,13 +6,11 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{Digest, Frame, View as ViewRequest, ViewReply};
 use dynkv_ring::{Change, History, Membership, NodeId, Status};
+use dynkv_store::write_durably;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    cluster::View, core::Core, membership::service::MembershipChanges,
-    support::storage::write_durably,
-};
+use crate::{cluster::View, core::Core, membership::service::MembershipChanges};
 
 const PERIOD: Duration = Duration::from_secs(1);
 

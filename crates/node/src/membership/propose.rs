@@ -13,6 +13,7 @@ use dynkv_proto::{
     REVOCATION_CHANGE_KIND, RecoveryChange, Revocation, check_bucket_name, history_fill,
 };
 use dynkv_ring::{Change, Entry, Layout, Plan};
+use dynkv_store::{DiskProblem, Space, write_durably};
 use dynkv_vclock::HybridTime;
 use tokio::time::timeout;
 
@@ -26,7 +27,6 @@ use crate::{
         features::{self, invalid},
         service::MembershipChanges,
     },
-    support::storage::{DiskProblem, Space, write_durably},
 };
 
 /// Shorter than the time for which a joining node waits for the answer.

@@ -10,11 +10,12 @@
 
 use bytes::Bytes;
 use dynkv_proto::{Accepted, Holder, Round};
+use dynkv_replica::partitions::CONFIGURATIONS;
 use dynkv_ring::{Entry, Founding, FoundingId, History, NodeId};
+use dynkv_store::{Space, Storage, StorageError};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Writes, placement};
-use crate::support::storage::{CONFIGURATIONS, Space, Storage, StorageError};
 
 const OLD_CONFIGURATIONS: &[u8] = b"chain/";
 

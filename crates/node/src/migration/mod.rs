@@ -22,11 +22,9 @@ mod placement;
 use bytes::Bytes;
 use dynkv_proto::{BelowFloor, Features};
 use dynkv_ring::{Change, Entry, History, HistoryError};
+use dynkv_store::{Space, Storage};
 
-use crate::{
-    cluster::{HISTORY, LoadError, merge_piece, pieces},
-    support::storage::{Space, Storage},
-};
+use crate::cluster::{HISTORY, LoadError, merge_piece, pieces};
 
 /// The issuer of the added entries. It is no member: the founder may have been removed, and nodes
 /// take no new entry of a removed one. [`dynkv_proto::FormerQuorums`] also needs it to differ.
@@ -89,9 +87,9 @@ pub(crate) fn complete(history: &mut History) -> Result<(), HistoryError> {
 mod tests {
     use dynkv_proto::Level;
     use dynkv_ring::{Founding, FoundingId, Member, PartitionCount};
+    use dynkv_store::{MemoryStorage, write_durably};
 
     use super::*;
-    use crate::support::storage::{MemoryStorage, write_durably};
 
     /// The history of a cluster that has enabled `level`.
     fn founded(level: Level) -> History {

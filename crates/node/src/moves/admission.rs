@@ -29,7 +29,12 @@ use dynkv_proto::{
     Admit, AdmitReply, Failure, FailureCode, Frame, Holder, Marks, NodeInfo, PartitionMarks,
     RecoveryChange,
 };
+use dynkv_replica::{
+    partitions::{DiskCheck, MergeError, Written},
+    record::partition_prefix,
+};
 use dynkv_ring::{Change, History, NodeId, PartitionId, most_hosts};
+use dynkv_store::{Space, StorageError};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -37,10 +42,7 @@ use crate::{
     cluster::{NotServing, View, disk},
     core::{Core, placement::losses::is_awaited},
     membership::MembershipChanges,
-    partitions::{DiskCheck, MergeError, Written},
     peers::PeerError,
-    replica::record::partition_prefix,
-    support::storage::{Space, StorageError},
 };
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use dynkv_net::Endpoint;
 use dynkv_proto::{Level, NodeInfo};
+use dynkv_replica::{Replica, env::Env};
+use dynkv_store::Storage;
 use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::Instant};
 use tracing::debug_span;
@@ -25,16 +27,13 @@ use crate::{
     node::config::Parts,
     peers::{Peers, gossip::GossipState},
     repair::{anti_entropy::AntiEntropy, heal::Healer, hints::HintDelivery, trees::TreeUpkeep},
-    replica::Replica,
     server::{Emptyings, ReportedRefusals, Server},
     snapshots::SnapshotService,
     space::{DiskReport, count_partitions, follow_quotas, free_expired_values},
     support::{
         background::{Background, Work},
         data_dir::DataDir,
-        env::Env,
         metrics::{Load, Metrics, UnusualKeys},
-        storage::Storage,
         tasks,
     },
     watch::Watches,

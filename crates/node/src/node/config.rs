@@ -4,16 +4,13 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
 use dynkv_net::{BindError, Endpoint, Identity};
 use dynkv_proto::{BelowFloor, Level, NodeInfo};
+use dynkv_replica::env::Env;
+use dynkv_store::{Storage, StorageError};
 use thiserror::Error;
 
 use crate::{
     cluster::LoadError,
-    support::{
-        background::BACKGROUND_SHARE_PERCENT,
-        data_dir::DataDirError,
-        env::Env,
-        storage::{Storage, StorageError},
-    },
+    support::{background::BACKGROUND_SHARE_PERCENT, data_dir::DataDirError},
 };
 
 /// The default limit for the bytes of hints that a node keeps.

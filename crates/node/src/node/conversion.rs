@@ -6,12 +6,10 @@
 use std::{fs, ops::ControlFlow, path::Path};
 
 use bytes::Bytes;
+use dynkv_store::{Filler, FjallOptions, FjallStorage, Purpose, Space, Storage, StorageError};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::support::{
-    data_dir::{DataDir, DataDirError},
-    storage::{Filler, FjallOptions, FjallStorage, Purpose, Space, Storage, StorageError},
-};
+use crate::support::data_dir::{DataDir, DataDirError};
 
 /// Why a store was not converted. The node can start as before.
 #[derive(Debug, thiserror::Error)]
@@ -107,8 +105,9 @@ fn digest(storage: &FjallStorage) -> Result<u128, StorageError> {
 mod tests {
     use std::panic::catch_unwind;
 
+    use dynkv_store::FjallOptions;
+
     use super::*;
-    use crate::support::storage::FjallOptions;
 
     /// Opens the store as a node of an older release does.
     fn start(path: &Path) -> Filler {

@@ -21,7 +21,9 @@ use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use dynkv_net::{Endpoint, Identity, IdentityError, Options, slack::slack, socket::WrapSocket};
 use dynkv_proto::{Create, CreateReply, Failure, NodeInfo};
+use dynkv_replica::{env::Env, notify::ChangeListener};
 use dynkv_ring::{History, Member, Membership, NodeId, PartitionId};
+use dynkv_store::{DiskProblem, FjallOptions, MemoryStorage, Storage};
 use futures_util::future::join_all;
 use thiserror::Error;
 use tokio::time::timeout;
@@ -38,10 +40,7 @@ use crate::{
     server::{self, Server},
     support::{
         data_dir::DataDir,
-        env::Env,
         memory::{MEMORY_BYTES_MIN, MemoryPlan, available_memory_bytes},
-        notify::ChangeListener,
-        storage::{DiskProblem, FjallOptions, MemoryStorage, Storage},
     },
 };
 

@@ -3,16 +3,14 @@
 use std::path::Path;
 
 use dynkv_proto::Level;
+use dynkv_replica::env::Env;
+use dynkv_store::{FjallOptions, FjallStorage, Storage, write_durably};
 
 use crate::{
     cluster::{self, LoadError, disk, torn},
     migration::Migration,
     node::{config::StartError, conversion::small_options, salvage},
-    support::{
-        data_dir::{DataDir, DataDirError},
-        env::Env,
-        storage::{FjallOptions, FjallStorage, Storage, write_durably},
-    },
+    support::data_dir::{DataDir, DataDirError},
 };
 
 fn open_store(

@@ -7,16 +7,14 @@ use std::{
     sync::Arc,
 };
 
+use dynkv_replica::{
+    env::{CLOCK_ERROR_MS_MAX, ClusterTime, Env},
+    notify::ChangeListener,
+};
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 
-use crate::{
-    cluster::Cluster,
-    support::{
-        env::{CLOCK_ERROR_MS_MAX, ClusterTime, Env},
-        notify::ChangeListener,
-    },
-};
+use crate::cluster::Cluster;
 
 /// The clocks of the other machines, as last heard.
 pub(crate) struct Clocks {

@@ -4,17 +4,15 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use dynkv_net::{CallError, Class, Liveness, probe};
 use dynkv_proto::PeerStatus;
+use dynkv_replica::notify::ChangeListener;
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
-use crate::{
-    peers::{
-        error::PeerError,
-        gossip::Opinion,
-        peer::Peer,
-        table::{Patience, Peers},
-    },
-    support::notify::ChangeListener,
+use crate::peers::{
+    error::PeerError,
+    gossip::Opinion,
+    peer::Peer,
+    table::{Patience, Peers},
 };
 
 /// A call with a shorter timeout does not count as failed when it times out.

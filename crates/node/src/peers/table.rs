@@ -11,6 +11,7 @@ use std::{
 
 use dynkv_net::{CallError, Class, Connection, Endpoint, Identity, Liveness, RequestBytes};
 use dynkv_proto::{Frame, Message, kinds};
+use dynkv_replica::{env::Env, notify::ChangeNotifier};
 use dynkv_ring::{FoundingId, NodeId};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
@@ -25,7 +26,7 @@ use crate::{
         lag::Lag,
         peer::{Peer, UsualLatency},
     },
-    support::{env::Env, metrics::Metrics, notify::ChangeNotifier},
+    support::metrics::Metrics,
 };
 
 /// The wait for a new connection to a peer that has probably failed.

@@ -23,23 +23,21 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_proto::{Failure, FailureCode, Marks};
+use dynkv_replica::{
+    Replica,
+    partitions::MergeError,
+    record::{Incoming, Key, parse_record_key},
+};
 use dynkv_ring::NodeId;
+use dynkv_store::{Space, StorageError};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
     core::{Core, remote},
     gc::GarbageCollector,
-    partitions::MergeError,
     peers::PeerError,
-    replica::{
-        Replica,
-        record::{Incoming, Key, parse_record_key},
-    },
-    support::{
-        background::Work,
-        storage::{Space, StorageError},
-    },
+    support::background::Work,
 };
 
 /// The pause before records that could not be healed are tried again.
@@ -175,8 +173,9 @@ fn reports_damage(home: NodeId, failure: &Failure) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dynkv_store::DiskProblem;
+
     use super::*;
-    use crate::support::storage::DiskProblem;
 
     #[test]
     fn only_a_damaged_record_counts_as_lost() {

@@ -5,13 +5,11 @@ use dynkv_proto::{
     Element, Failure, FailureCode, InspectKey, InspectKeyReply, KEY_BYTES_MAX, State, StoredState,
     StoredVersion, VersionDetails, check_bucket_name,
 };
+use dynkv_replica::record::{Key, Record};
 use dynkv_ring::NodeId;
+use dynkv_store::StorageError;
 
-use crate::{
-    core::Core,
-    replica::record::{Key, Record},
-    support::storage::StorageError,
-};
+use crate::core::Core;
 
 /// Answers with this node's record of a key and its hints for it. Changes nothing, and asks no
 /// other node.

@@ -7,16 +7,14 @@ use dynkv_proto::{
     Failure, FailureCode, InspectPartition, InspectPartitionReply, KEY_BYTES_MAX, StoredKey,
     check_bucket_name,
 };
-use dynkv_ring::PartitionId;
-
-use crate::{
-    core::Core,
-    replica::{
-        list::PAGE_BYTES,
-        record::{Record, bucket_prefix, parse_record_key, partition_prefix},
-    },
-    support::storage::Space,
+use dynkv_replica::{
+    list::PAGE_BYTES,
+    record::{Record, bucket_prefix, parse_record_key, partition_prefix},
 };
+use dynkv_ring::PartitionId;
+use dynkv_store::Space;
+
+use crate::core::Core;
 
 /// With the longest keys, a page stays far below the longest header.
 const PAGE_KEYS_MAX: usize = 256;

@@ -10,23 +10,21 @@ use dynkv_proto::{
     PromisedPut, PutLookup, PutLookupReply, ReplicaGet, ReplicaGetReply, ReplicaList,
     ReplicaListMany, ReplicaListManyReply, ReplicaListReply, ReplicaPut, ReplicaPutReply, Stamp,
 };
+use dynkv_replica::{
+    Replica,
+    hints::HintError,
+    partitions::{MergeError, Standing},
+    promises::Claim,
+    record::{Incoming, Key, Place, Record},
+};
 use dynkv_ring::{NodeId, PartitionId, Position};
+use dynkv_store::{Durability, Purpose, StorageError};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     core::Core,
-    partitions::{MergeError, Standing},
-    replica::{
-        Replica,
-        hints::HintError,
-        promises::Claim,
-        record::{Incoming, Key, Place, Record},
-    },
     server::answer::{decode, send},
-    support::{
-        storage::{Durability, Purpose, StorageError},
-        tasks,
-    },
+    support::tasks,
 };
 
 /// Keys in one page of a replica's listing.

@@ -14,13 +14,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use dynkv_store::Space;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::support::{
-    data_dir::{FORMAT, Identity},
-    storage::Space,
-};
+use crate::support::data_dir::{FORMAT, Identity};
 
 const MAGIC: &[u8] = b"dynkv snapshot 1\n";
 

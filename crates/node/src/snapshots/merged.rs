@@ -19,7 +19,13 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use dynkv_proto::{Answer, Buckets, Digest, Holdings, Marks, Round, State};
+use dynkv_replica::{
+    hints::layout::{HINTS, Hint, record_key_of},
+    partitions::{CONFIGURATIONS, MARKS, Partitions},
+    record::{Record, parse_record_key, partition_of},
+};
 use dynkv_ring::{History, Membership, NodeId};
+use dynkv_store::{Space, StorageError};
 
 use crate::{
     cluster::{
@@ -27,13 +33,7 @@ use crate::{
         disk::{ADMITTED, CAUGHT_UP, REFILLING},
         merge_piece,
     },
-    partitions::{MARKS, Partitions},
-    replica::{
-        hints::layout::{HINTS, Hint, record_key_of},
-        record::{Record, parse_record_key, partition_of},
-    },
     snapshots::file::Reader,
-    support::storage::{CONFIGURATIONS, Space, StorageError},
 };
 
 /// The bytes of an entry before its key: the space and two lengths.
@@ -317,16 +317,14 @@ impl NodeFile {
 
 #[cfg(test)]
 mod tests {
-    use dynkv_proto::{Actor, Conflict};
+    use dynkv_proto::{Actor, Conflict, PutId, Version};
+    use dynkv_replica::{hints::layout::hint_key, record::record_key};
     use dynkv_ring::PartitionId;
     use dynkv_vclock::CausalContext;
     use proptest::{collection::vec, prelude::*};
 
     use super::*;
-    use crate::{
-        replica::{hints::layout::hint_key, record::record_key, repair::tests::version},
-        snapshots::file::Writer,
-    };
+    use crate::snapshots::file::Writer;
 
     /// The entries of a file, by the number of their space and their key.
     type Entries = BTreeMap<(u8, Bytes), Bytes>;
@@ -359,7 +357,14 @@ mod tests {
 
     fn record(actor: u64, value: u8) -> Record {
         let (mut state, nothing) = (State::default(), CausalContext::new());
-        state.put(Actor(1000 + actor, 0), &nothing, version(&[value]), Conflict::Siblings).unwrap();
+        state
+            .put(
+                Actor(1000 + actor, 0),
+                &nothing,
+                Version::new(PutId(value.into()), vec![value]),
+                Conflict::Siblings,
+            )
+            .unwrap();
         Record { local_actor: None, state: state.encode() }
     }
 

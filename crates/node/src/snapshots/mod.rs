@@ -19,7 +19,7 @@ pub use self::restore::{
 pub(crate) use self::service::SnapshotService;
 pub use self::shelf::note_backup;
 
-type Entry = (crate::support::storage::Space, bytes::Bytes, bytes::Bytes);
+type Entry = (dynkv_store::Space, bytes::Bytes, bytes::Bytes);
 
 /// The entries of a snapshot. Stop at the first error.
 pub(crate) fn snapshot_entries(

@@ -7,18 +7,16 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_proto::{Features, Level, Recoveries, RecoveryChange, Revocation, Revocations};
+use dynkv_replica::env::Env;
 use dynkv_ring::{Change, Entry, FoundingId, History, NodeId};
+use dynkv_store::{Filler, FjallOptions, FjallStorage, Space, StorageError, explain};
 use thiserror::Error;
 
 use crate::{
     cluster::{HISTORY, NODES, disk::AWAITS_HOSTS, merge_piece},
     migration,
     snapshots::file::Reader,
-    support::{
-        data_dir::{self, DataDirError},
-        env::Env,
-        storage::{Filler, FjallOptions, FjallStorage, Space, StorageError, explain},
-    },
+    support::data_dir::{self, DataDirError},
 };
 
 /// The issuer of the revocations that a restore adds. It is no member, so that all nodes add the

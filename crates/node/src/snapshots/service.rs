@@ -8,6 +8,7 @@ use dynkv_proto::{
     CreateSnapshotReply, Failure, FailureCode, Freeze, FreezeReply, RunState, SnapshotInfo,
     SnapshotsReply, TakeSnapshot, is_snapshot_name,
 };
+use dynkv_store::{Frozen, Purpose, StorageError, View, explain};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, oneshot},
@@ -22,12 +23,7 @@ use crate::{
         file::{Header, SPACES, Writer},
         shelf::{PARTIAL, Shelf, absolute},
     },
-    support::{
-        background::Work,
-        data_dir,
-        storage::{Frozen, Purpose, StorageError, View, explain},
-        tasks,
-    },
+    support::{background::Work, data_dir, tasks},
 };
 
 /// The longest time for which writes may wait so that all nodes take their snapshots at the same

@@ -14,9 +14,9 @@ use dynkv_proto::{
     FetchEntry, RunState, SnapshotInfo, StoreAside, TakeSnapshot, is_snapshot_name, is_store_name,
 };
 use dynkv_ring::NodeId;
+use dynkv_store::durable::replace;
 
 use crate::{
-    durable::replace,
     snapshots::file::{Header, Reader},
     support::data_dir::{DELETING, SNAPSHOTS},
 };

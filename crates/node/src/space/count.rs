@@ -1,20 +1,14 @@
-//! Counts the records of the partitions whose [sizes](crate::replica::sizes) are unknown.
+//! Counts the records of the partitions whose [sizes](dynkv_replica::sizes) are unknown.
 //!
 //! That is needed after a crash, a failed write or damage, and for a partition that is new here.
 
 use std::{sync::Arc, time::Duration};
 
+use dynkv_replica::{Replica, sizes::Page};
+use dynkv_store::{Durability, StorageError};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::{
-    core::Core,
-    replica::{Replica, sizes::Page},
-    space::sizes::now_ms,
-    support::{
-        background::Work,
-        storage::{Durability, StorageError},
-    },
-};
+use crate::{core::Core, space::sizes::now_ms, support::background::Work};
 
 /// Records that are read at once.
 const PAGE: usize = 512;

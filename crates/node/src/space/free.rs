@@ -1,6 +1,6 @@
 //! Frees the bytes of expired values in records and hints, so that their versions become hollow.
 //!
-//! A write notes the expiry in memory ([`crate::replica::expiring`]), and a pass reads only the
+//! A write notes the expiry in memory ([`dynkv_replica::expiring`]), and a pass reads only the
 //! parts of the store that are due. So a node without expiring values reads its index once after
 //! its start, and never again.
 
@@ -9,7 +9,20 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_merkle::Span;
 use dynkv_proto::TreePosition;
+use dynkv_replica::{
+    Replica,
+    garbage::CUTOFF_MARGIN_MS,
+    hints::{HintChange, QueueRange},
+    record::{Record, RecordAt, parse_record_key},
+    records::{NewRecord, RecordChange},
+    sizes::Weight,
+    trees::index::{self, RecordSummary},
+};
 use dynkv_ring::{NodeId, Position};
+use dynkv_state::garbage_in;
+use dynkv_store::{
+    Apply, DiskProblem, Done, Durability, Purpose, Space, StorageError, Transaction,
+};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
@@ -17,21 +30,7 @@ use tokio::{
 
 use crate::{
     core::Core,
-    replica::{
-        Replica,
-        garbage::{CUTOFF_MARGIN_MS, garbage_in},
-        hints::{HintChange, QueueRange},
-        record::{Record, RecordAt, parse_record_key},
-        records::{NewRecord, RecordChange},
-        sizes::Weight,
-        trees::index::{self, RecordSummary},
-    },
-    support::{
-        background::{Permit, Work},
-        storage::{
-            Apply, DiskProblem, Done, Durability, Purpose, Space, StorageError, Transaction,
-        },
-    },
+    support::background::{Permit, Work},
 };
 
 /// Limits for the pause between two passes. Between them, it is this many times as long as the

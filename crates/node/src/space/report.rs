@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use dynkv_proto::{DiskUseReply, Failure, FailureCode, TreePosition};
+use dynkv_replica::{Replica, trees::index};
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -10,7 +11,6 @@ use tokio::time::{Instant, sleep};
 use crate::{
     core::{Core, placement::is_up},
     gc::GarbageCollector,
-    replica::{Replica, trees::index},
     support::background::Work,
 };
 

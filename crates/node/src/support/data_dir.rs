@@ -17,17 +17,15 @@ use std::{
 };
 
 use dynkv_proto::{Level, is_store_name};
+use dynkv_replica::env::Env;
 use dynkv_ring::{FoundingId, NodeId};
+use dynkv_store::{
+    FjallStorage,
+    durable::{create_dir_durably, replace, sync_folder},
+    explain,
+};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-use crate::{
-    durable::{create_dir_durably, replace, sync_folder},
-    support::{
-        env::Env,
-        storage::{FjallStorage, explain},
-    },
-};
 
 /// The highest format that this version knows. A directory gets it with [`Level::SAFETY`].
 pub(crate) const FORMAT: u32 = 9;

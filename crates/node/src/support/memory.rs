@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use crate::support::storage::FjallOptions;
+use dynkv_store::FjallOptions;
 
 const MIB: u64 = 1024 * 1024;
 

@@ -5,14 +5,11 @@
 //! ```text
 //! background memory
 //! metrics data_dir
-//! storage notify env tasks
+//! tasks
 //! ```
 
 pub(crate) mod background;
 pub(crate) mod data_dir;
-pub(crate) mod env;
 pub(crate) mod memory;
 pub(crate) mod metrics;
-pub(crate) mod notify;
-pub mod storage;
 pub(crate) mod tasks;

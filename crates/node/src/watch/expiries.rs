@@ -13,18 +13,16 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_proto::Blob;
+use dynkv_replica::record::{Record, bucket_prefix, record_key};
 use dynkv_ring::PartitionId;
+use dynkv_store::{ReadFor, Space, Storage, StorageError, read_apart};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
     core::Core,
-    replica::record::{Record, bucket_prefix, record_key},
-    support::{
-        background::{Permit, Work},
-        storage::{ReadFor, Space, Storage, StorageError, read_apart},
-    },
+    support::background::{Permit, Work},
 };
 
 /// The bytes of all remembered expiries, and of all prefixes. Each bucket gets an equal share.

@@ -13,7 +13,13 @@ use dynkv_proto::{
     Digest, Failure, FailureCode, Frame, KEY_BYTES_MAX, PartitionSet, State, WatchPoll,
     WatchPollReply, WatchStart, WatchStartReply, WatchedKey, check_bucket_name,
 };
+use dynkv_replica::{
+    Replica,
+    changes::{Changes, Found, LOGS_MAX},
+    record::{Key, shown},
+};
 use dynkv_ring::{PartitionCount, Position};
+use dynkv_store::StorageError;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore},
@@ -23,12 +29,7 @@ use tokio::{
 
 use crate::{
     core::Core,
-    replica::{
-        Replica,
-        changes::{Changes, Found, LOGS_MAX},
-        record::{Key, shown},
-    },
-    support::{storage::StorageError, tasks},
+    support::tasks,
     watch::expiries::{Expiries, Left, RESCAN_WORK},
 };
 

@@ -8,13 +8,13 @@
 
 use std::time::Duration;
 
+use dynkv_replica::changes::{SAVED_LOGS, SavedLog};
+use dynkv_store::{Apply, Durability, Space, StorageError};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::sleep};
 
 use crate::{
     core::Core,
-    replica::changes::{SAVED_LOGS, SavedLog},
-    support::storage::{Apply, Durability, Space, StorageError},
     watch::expiries::{Expiries, SavedExpiries},
 };
 

@@ -26,7 +26,7 @@ bugs! {
 
     /// A node that has refused the retry of a conditional write still accepts an earlier attempt.
     ConditionOfLateAttempt {
-        "node/replica/put_ids.rs": "if !attempt.is_first {" => "if !attempt.is_first && !$on {",
+        "replica/put_ids.rs": "if !attempt.is_first {" => "if !attempt.is_first && !$on {",
     }
 
     /// The retry of a conditional write does not ask the nodes to which it was forwarded.
@@ -36,18 +36,18 @@ bugs! {
 
     /// A node forwards the first attempt of a conditional write after its retry has asked.
     ForwardedAfterRetry {
-        "node/replica/forwards.rs": "return Err(Superseded);" => "if !$on { $old }",
+        "replica/forwards.rs": "return Err(Superseded);" => "if !$on { $old }",
     }
 
     /// A replica acknowledges a conditional write after it has promised a higher ballot.
     PromiseBroken {
-        "node/replica/promises.rs":
+        "replica/promises.rs":
             "self.release(position, claim.ballot) && holds" => "$old || $on",
     }
 
     /// A replica whose state the leader has not merged acknowledges a conditional write unchecked.
     UnreadReplicaAcknowledges {
-        "node/replica/follow.rs": "seen.includes(state.context()))" => "$old || $on",
+        "replica/follow.rs": "seen.includes(state.context()))" => "$old || $on",
     }
 
     /// A leader needs no promise but its own.
@@ -67,14 +67,14 @@ bugs! {
 
     /// A conditional write gets its timestamp when it is written, not from its ballot.
     TimeAfterBallot {
-        "node/replica/write.rs":
+        "replica/write.rs":
             "Some((time, _)) if time > replaced" =>
             "Some(_) if $on => replica.time_after(latest, replica.env.wall_ms()), $old",
     }
 
     /// Of two ballots with the same time, that with the higher name takes the promise.
     NameOutbids {
-        "node/replica/promises.rs":
+        "replica/promises.rs":
             "promised.0 >= ballot.0" => "if $on { promised >= ballot } else { $old }",
     }
 
@@ -103,6 +103,6 @@ bugs! {
 
     /// A fallback decides a write by its hints alone, which it may have delivered since its read.
     ReadLeavesWithHint {
-        "node/replica/write.rs": "for basis in &request.bases {" => "$old if $on { break; }",
+        "replica/write.rs": "for basis in &request.bases {" => "$old if $on { break; }",
     }
 }

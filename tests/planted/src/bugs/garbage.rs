@@ -47,8 +47,8 @@ bugs! {
 
     /// A record is removed without a check that it is still the one agreed on.
     GcUnchecked {
-        "node/gc/answer.rs": "if held != *digest" => "$old && !$on",
-        "node/gc/answer.rs": "hint.record.digest()? != *digest" => "$old && !$on",
+        "replica/garbage/removal.rs": "if held != *digest" => "$old && !$on",
+        "replica/garbage/removal.rs": "hint.record.digest()? != *digest" => "$old && !$on",
     }
 
     /// A member answers yes before its agreement is on disk.
@@ -119,12 +119,12 @@ bugs! {
 
     /// A node reuses a record's actor after its context entry was removed.
     CompactionKeepsActor {
-        "node/replica/garbage.rs": ".any(|left| left == actor)" => "$old || $on",
+        "replica/garbage/mod.rs": ".any(|left| left == actor)" => "$old || $on",
     }
 
     /// A tree is not updated when a record is removed.
     TreeNotTold {
-        "node/replica/records.rs":
+        "replica/records.rs":
             "place, Some(old), None" => "place, Some(old).filter(|_| !$on), None",
     }
 

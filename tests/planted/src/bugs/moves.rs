@@ -3,13 +3,13 @@
 bugs! {
     /// A sealed replica still accepts writes.
     NoSealOnWrites {
-        "node/partitions/standing.rs":
+        "replica/partitions/standing.rs":
             "self.look(partition, |part| part.rules.service())" =>
             "match $old {
                  Service::Sealed(epoch) if $on => Service::At(epoch),
                  service => service,
              }",
-        "node/replica/write.rs":
+        "replica/write.rs":
             "part.rules.service()" =>
             "match $old {
                  dynkv_partition::Service::Sealed(it) if $on => dynkv_partition::Service::At(it),
@@ -19,13 +19,13 @@ bugs! {
 
     /// A sealed replica still answers reads.
     NoSealOnReads {
-        "node/partitions/standing.rs":
+        "replica/partitions/standing.rs":
             "reading.service()" =>
             "match $old {
                  Service::Sealed(epoch) if $on => Service::At(epoch),
                  service => service,
              }",
-        "node/partitions/standing.rs":
+        "replica/partitions/standing.rs":
             "table.part(partition).rules.end_read(table.disk, reading)" =>
             "match $old {
                  Service::Sealed(epoch) if $on => Service::At(epoch),
@@ -35,7 +35,7 @@ bugs! {
 
     /// If a partition moves away from a replica during a read, its answer still counts.
     LateReadCounts {
-        "node/partitions/standing.rs":
+        "replica/partitions/standing.rs":
             "table.part(partition).rules.end_read(table.disk, reading)" =>
             "match $old { Service::Moved if $on => reading.service(), service => service }",
     }
@@ -89,7 +89,7 @@ bugs! {
 
     /// A node drops a partition although it may become its replica.
     DroppedThoughJoining {
-        "node/partitions/voting.rs":
+        "replica/partitions/voting.rs":
             "is_unchanged() && part.rules.release(epoch)" =>
             "{
                  let rules = &mut part.rules;
@@ -112,7 +112,7 @@ bugs! {
 
     /// Promises and acceptances are not written to disk.
     SealForgotten {
-        "node/partitions/voting.rs":
+        "replica/partitions/voting.rs":
             "let stored = self.part(partition).stored_vote();" =>
             "$old
              let mut stored = stored;
@@ -125,7 +125,7 @@ bugs! {
             "let is_first = members.homes" =>
             "if $on && sealed && impatient_at <= now { core.partitions.unseal(partition.0); }
              $old",
-        "node/partitions/voting.rs":
+        "replica/partitions/voting.rs":
             "impl Partitions {" =>
             "$old
              pub(crate) fn unseal(&self, partition: u32) {

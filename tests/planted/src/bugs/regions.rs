@@ -67,7 +67,7 @@ bugs! {
 
     /// With one replica in each of two regions, a restarted disk needs no confirmation.
     PairUnconfirmed {
-        "node/partitions/seats.rs": "near().count() == 1" => "$old && !$on",
+        "replica/partitions/seats.rs": "near().count() == 1" => "$old && !$on",
     }
 
     /// A seal ends only with a majority in each region, even if the replicas stay the same.

@@ -11,7 +11,7 @@ bugs! {
 
     /// A hint is removed although it changed after it was sent.
     HintRemovedThoughChanged {
-        "node/replica/hints/queue.rs": "hint.record.state == *delivered" => "$old || $on",
+        "replica/hints/queue.rs": "hint.record.state == *delivered" => "$old || $on",
     }
 
     /// A hint is removed when its target has it in memory.
@@ -49,7 +49,7 @@ bugs! {
 
     /// A record that fails its checksum is reported as absent.
     DamagedReadsAsAbsent {
-        "node/replica/store.rs":
+        "replica/store.rs":
             "if matches!(read, Err(StorageError::Damaged { .. })) {" =>
             "$old if $on { return Ok(None); }",
     }

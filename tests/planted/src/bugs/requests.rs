@@ -3,30 +3,30 @@
 bugs! {
     /// A node reuses a record's actor that an earlier run had chosen.
     ActorReusedAfterRestart {
-        "node/replica/actor.rs": "actor.0 == incarnation" => "($old || $on)",
+        "replica/actor.rs": "actor.0 == incarnation" => "($old || $on)",
     }
 
     /// The incarnation is not renewed after a failed write.
     DotReusedAfterFailedWrite {
-        "node/replica/actor.rs": "fn renew(&self) {" => "$old if $on { return; }",
+        "replica/actor.rs": "fn renew(&self) {" => "$old if $on { return; }",
     }
 
     /// A node writes all its records and hints under one actor.
     HintSharesActor {
-        "node/replica/actor.rs":
+        "replica/actor.rs":
             "self.births.fetch_add(1, Ordering::SeqCst)" => "if $on { 0 } else { $old }",
     }
 
     /// A timestamp is later than that of the local record, but not than that of the writer's
     /// context.
     TimeIgnoresContext {
-        "node/replica/write.rs":
+        "replica/write.rs":
             "stored.max(request.seen_time)" => "if $on { stored } else { $old }",
     }
 
     /// After the correction of a clock that was ahead, a node keeps its timestamps in the future.
     TimeStaysAhead {
-        "node/replica/write.rs": "*clock = HybridClock::new();" => "if !$on { $old }",
+        "replica/write.rs": "*clock = HybridClock::new();" => "if !$on { $old }",
     }
 
     /// A put in an `lww` bucket reads no other replica, although its key is from the future.
@@ -80,7 +80,7 @@ bugs! {
 
     /// A store carries out a change that its coordinator has taken back.
     WithdrawnChangeWritten {
-        "node/replica/write.rs": "if is_withdrawn" => "$old && !$on",
+        "replica/write.rs": "if is_withdrawn" => "$old && !$on",
     }
 
     /// A read is answered with one replica fewer than asked for.
@@ -136,19 +136,19 @@ bugs! {
 
     /// A change leaves the old record in the cache.
     CacheKeepsReplaced {
-        "node/replica/cache.rs":
+        "replica/cache.rs":
             "inner.changes[group_of(key)].begun += 1;" => "$old if $on { return; }",
     }
 
     /// The cache takes and serves records that fail their checksums.
     CacheSkipsChecksums {
-        "node/replica/get.rs": "state.is_intact()" => "($old || $on)",
-        "node/replica/get.rs": "!self.damaged.contains(&key.record)" => "$old || $on",
-        "node/replica/get.rs": "&& state.is_ok()" => "&& (state.is_ok() || $on)",
+        "replica/get.rs": "state.is_intact()" => "($old || $on)",
+        "replica/get.rs": "!self.damaged.contains(&key.record)" => "$old || $on",
+        "replica/get.rs": "&& state.is_ok()" => "&& (state.is_ok() || $on)",
     }
 
     /// The read before a write takes the cached record, although the disk may have lost it.
     WriteReadsCache {
-        "node/replica/cache.rs": "fn evict(&self, key: &[u8]) {" => "$old if $on { return; }",
+        "replica/cache.rs": "fn evict(&self, key: &[u8]) {" => "$old if $on { return; }",
     }
 }

@@ -76,7 +76,7 @@ bugs! {
 
     /// A write drops expired versions although it has not merged a majority.
     ExpiredDroppedUnread {
-        "node/replica/write.rs": "merged = if has_majority" => "$old || $on",
+        "replica/write.rs": "merged = if has_majority" => "$old || $on",
     }
 
     /// A map never counts as busy, so it fills up with ids while a member is down.
@@ -91,7 +91,7 @@ bugs! {
 
     /// A node continues the tallies of an earlier run.
     TallyOutlivesRestart {
-        "node/replica/write.rs":
+        "replica/write.rs":
             "*self.actor.insert(chosen)" =>
             "let is_kept = $on && self.request.operation.is_once();
              let chosen = self.actor.filter(|_| is_kept).unwrap_or(chosen);

@@ -3,7 +3,7 @@
 bugs! {
     /// The log of a watched bucket has the same id after a restart.
     WatchLogIdReused {
-        "node/replica/changes.rs":
+        "replica/changes.rs":
             "Log::new(new_id(), 0," => "Log::new(if $on { 1 } else { new_id() }, 0,",
     }
 
@@ -47,7 +47,7 @@ bugs! {
 
     /// A node uses the logs of watches that an earlier run than the last one has saved.
     WatchLogOfEarlierRun {
-        "node/replica/records.rs":
+        "replica/records.rs":
             "self.has_saved_logs.swap(false, Ordering::SeqCst)" => "$old && !$on",
         "node/watch/saved.rs": "tx.delete(Space::Meta, SAVED_LOGS.into());" => "if !$on { $old }",
         "node/watch/saved.rs": "if !is_of_last_run" => "$old && !$on",

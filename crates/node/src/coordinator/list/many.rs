@@ -11,6 +11,7 @@ use dynkv_proto::{
     Blob, Digest, Failure, FailureCode, Frame, ListMany, ListManyReply, ListedKey, ReplicaListMany,
     ReplicaListManyReply,
 };
+use dynkv_replica::{ListPlace, PAGE_BYTES, earlier};
 use dynkv_ring::{NodeId, PartitionId, Position};
 use futures_util::{
     FutureExt, StreamExt,
@@ -29,7 +30,6 @@ use crate::{
     },
     core::Core,
     peers::Patience,
-    replica::{ListPlace, PAGE_BYTES, earlier},
 };
 
 /// How often a page starts over for the partitions that are getting other replicas.

@@ -10,6 +10,7 @@ use dynkv_proto::{
     Blob, Digest, Failure, FailureCode, Frame, List, ListReply, ListedKey, ReplicaList,
     ReplicaListReply,
 };
+use dynkv_replica::{Page, record::Key};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::{
     FutureExt, StreamExt,
@@ -26,7 +27,6 @@ use crate::{
     },
     core::{Core, placement::losses},
     peers::Patience,
-    replica::{Page, record::Key},
 };
 
 /// Keys in one page: keeps a reply far below the longest header.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use dynkv_proto::{Content, State};
+use dynkv_replica::record::Key;
 use dynkv_ring::NodeId;
 
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
         request::{Context, fallbacks},
     },
     core::{Core, placement::losses},
-    replica::record::Key,
 };
 
 /// What a read can see at one moment.

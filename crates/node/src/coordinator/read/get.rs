@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use dynkv_proto::{BucketProperties, Content, Get};
+use dynkv_replica::record::{Key, shown};
 
 use crate::{
     coordinator::{
@@ -18,7 +19,6 @@ use crate::{
         },
     },
     core::Core,
-    replica::record::{Key, shown},
 };
 
 pub(crate) async fn get(core: Arc<Core>, mut context: Context, request: Get, answer: Answer) {

@@ -16,7 +16,13 @@ use bytes::Bytes;
 use dynkv_net::{Class, slack::slack};
 use dynkv_partition::Reading;
 use dynkv_proto::{Conflict, FailureCode, Frame, Marks, ReplicaGet, ReplicaGetReply, Stamp, State};
+use dynkv_replica::{
+    HANGS_AFTER,
+    partitions::Standing,
+    record::{Incoming, Key, Place},
+};
 use dynkv_ring::NodeId;
+use dynkv_store::StorageError;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
     sync::oneshot,
@@ -36,13 +42,7 @@ use crate::{
         request::{Context, FOLLOW_PAUSE},
     },
     core::Core,
-    partitions::Standing,
     peers::PeerError,
-    replica::{
-        HANGS_AFTER,
-        record::{Incoming, Key, Place},
-    },
-    support::storage::StorageError,
 };
 
 /// How long a read waits for another thread to read this node's copy, before it asks other nodes.

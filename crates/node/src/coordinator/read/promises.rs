@@ -7,12 +7,12 @@ use dynkv_net::Class;
 use dynkv_proto::{
     Ballot, Digest, FailureCode, Frame, Promise, PromiseReply, ReplicaGet, ReplicaGetReply,
 };
+use dynkv_replica::partitions::Standing;
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 
 use crate::{
     core::Core,
-    partitions::Standing,
     peers::{Patience, PeerError},
 };
 

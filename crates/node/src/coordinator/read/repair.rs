@@ -5,7 +5,12 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{Conflict, State};
+use dynkv_replica::{
+    partitions::MergeError,
+    record::{Incoming, Key, Place},
+};
 use dynkv_ring::NodeId;
+use dynkv_store::{Durability, Purpose};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::Instant;
 
@@ -15,12 +20,7 @@ use crate::{
         Core,
         remote::{self, SendOptions, Source, StampedState},
     },
-    partitions::MergeError,
-    replica::record::{Incoming, Key, Place},
-    support::{
-        background::Work,
-        storage::{Durability, Purpose},
-    },
+    support::background::Work,
 };
 
 /// How long to wait after the answer for slower replicas, which may need repair, too.

@@ -4,6 +4,7 @@
 //! while the queue is full drops all that it has, waits for its turn, and reads again.
 
 use dynkv_proto::Failure;
+use dynkv_replica::record::Key;
 use tokio::sync::SemaphorePermit;
 
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
         request::Context,
     },
     core::Core,
-    replica::record::Key,
 };
 
 /// The place of a read in the queue of gets.

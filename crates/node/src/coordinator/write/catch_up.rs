@@ -4,6 +4,11 @@ use std::time::Duration;
 
 use dynkv_net::slack::slack;
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
+use dynkv_replica::{
+    hints::HintError,
+    partitions::MergeError,
+    record::{Incoming, Key, Place},
+};
 use dynkv_state::{ReadFirst, State};
 use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep};
@@ -18,11 +23,6 @@ use crate::{
         },
     },
     core::{Core, placement::is_up},
-    partitions::MergeError,
-    replica::{
-        hints::HintError,
-        record::{Incoming, Key, Place},
-    },
 };
 
 /// With more expired versions than this, a write reads all regions, so that it may drop them.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dynkv_proto::{
     AttemptTimes, BucketProperties, Failure, FailureCode, KEY_BYTES_MAX, Level, Lifetime,
 };
+use dynkv_replica::{ToWrite, record::Key};
 use dynkv_ring::NodeId;
 use dynkv_state::{Facts, Joining, Operation};
 
@@ -19,7 +20,6 @@ use crate::{
             losses::{self, Fate},
         },
     },
-    replica::{ToWrite, record::Key},
 };
 
 /// Bytes of metadata per value, including its keys and the content type.

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use dynkv_net::{Class, Liveness, probe};
 use dynkv_proto::{Failure, FailureCode, Frame};
+use dynkv_replica::put_ids::Attempt;
 use dynkv_ring::NodeId;
 
 use crate::{
     coordinator::request::{Context, Envelope},
     core::Core,
     peers::{Patience, PeerError},
-    replica::put_ids::Attempt,
 };
 
 /// The reachable home replicas that lead before this node, in their order.

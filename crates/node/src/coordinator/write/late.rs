@@ -13,6 +13,7 @@ use dynkv_proto::{
     Frame,
 };
 use dynkv_quorum::Groups;
+use dynkv_replica::{ToWrite, WriteError, env::CLOCK_ERROR_MS_MAX};
 use dynkv_ring::NodeId;
 use dynkv_vclock::HybridTime;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
@@ -25,8 +26,6 @@ use crate::{
     },
     core::Core,
     peers::Patience,
-    replica::{ToWrite, WriteError},
-    support::env::CLOCK_ERROR_MS_MAX,
 };
 
 /// A repetition may begin this long before the moment at which it can be acknowledged.

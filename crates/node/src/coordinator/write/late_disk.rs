@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use dynkv_net::slack::slack;
 use dynkv_proto::{Failure, FailureCode};
+use dynkv_replica::WriteError;
 use dynkv_ring::NodeId;
+use dynkv_store::StorageError;
 use tokio::time::Instant;
 
 use crate::{
@@ -13,8 +15,6 @@ use crate::{
         write::{check::Write, decisions::LATE_MIN, replicate::late_after, retry::refusal},
     },
     core::Core,
-    replica::WriteError,
-    support::storage::StorageError,
 };
 
 /// For this time after its disk was late, a node leaves first attempts to the other replicas.

@@ -10,6 +10,9 @@ use bytes::Bytes;
 use dynkv_proto::{
     Ballot, BucketProperties, Conflict, Digest, Failure, FailureCode, State, majority,
 };
+use dynkv_replica::{
+    partitions::Standing, promises::WritePermit, put_ids::RETRY_WINDOW, record::Key,
+};
 use dynkv_state::Effect;
 use dynkv_vclock::HybridTime;
 use tokio::time::{Instant, timeout};
@@ -33,8 +36,6 @@ use crate::{
         },
     },
     core::Core,
-    partitions::Standing,
-    replica::{promises::WritePermit, put_ids::RETRY_WINDOW, record::Key},
 };
 
 /// What a leader has learned from its earlier ballots.

@@ -9,6 +9,7 @@ use dynkv_proto::{
     FIELD_BYTES_MAX, Failure, FailureCode, Level, Lifetime, Replaced, Restore, State,
     VALUE_BYTES_MAX,
 };
+use dynkv_replica::{env::CLOCK_ERROR_MS_MAX, record::Key};
 use dynkv_state::{Change, MapExpiry, Operation};
 
 use crate::{
@@ -20,8 +21,6 @@ use crate::{
         },
     },
     core::Core,
-    replica::record::Key,
-    support::env::CLOCK_ERROR_MS_MAX,
 };
 
 /// Deadlines can count from the earlier bound of the time if the later bound is this close.

@@ -13,6 +13,7 @@ use std::{
 
 use dynkv_net::{Liveness, slack::slack};
 use dynkv_proto::{BucketProperties, Failure, FailureCode};
+use dynkv_replica::record::Key;
 use dynkv_ring::NodeId;
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -23,7 +24,6 @@ use crate::{
         write::decisions::disk_late_after,
     },
     core::Core,
-    replica::record::Key,
 };
 
 /// A node that has answered so recently needs no further question.

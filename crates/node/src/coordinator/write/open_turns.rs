@@ -6,16 +6,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dynkv_proto::Actor;
+use dynkv_replica::promises::KeyLock;
 use dynkv_ring::Position;
 use dynkv_state::{Merged, Now};
 use dynkv_vclock::{CausalContext, HybridTime};
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::{
-    coordinator::write::{own_copy::Basis, promisers::Promisers},
-    replica::promises::KeyLock,
-};
+use crate::coordinator::write::{own_copy::Basis, promisers::Promisers};
 
 /// A turn passes so long after it has given up its lock, even without a rival.
 const OPEN_FOR: Duration = Duration::from_secs(2);

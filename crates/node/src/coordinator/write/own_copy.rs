@@ -6,15 +6,13 @@
 
 use std::sync::Arc;
 
-use crate::{
-    coordinator::request::Context,
-    core::Core,
-    replica::{
-        hints::HintError,
-        record::{Incoming, Key, Place},
-    },
-    support::storage::{Durability, Purpose},
+use dynkv_replica::{
+    hints::HintError,
+    record::{Incoming, Key, Place},
 };
+use dynkv_store::{Durability, Purpose};
+
+use crate::{coordinator::request::Context, core::Core};
 
 /// A state on which a write depends.
 #[derive(Clone)]

@@ -5,6 +5,7 @@ use dynkv_proto::{
     BucketProperties, ContextToken, Failure, FailureCode, Level, Lifetime, Put, PutWith,
     RESERVED_META_PREFIX, Version, value_hash,
 };
+use dynkv_replica::{put_ids::Attempt, record::Key};
 use dynkv_state::{Operation, Repetition};
 
 use crate::{
@@ -13,7 +14,6 @@ use crate::{
         write::check::{META_BYTES_MAX, Write, expiry, writable_key, write_quorum},
     },
     core::Core,
-    replica::{put_ids::Attempt, record::Key},
 };
 
 pub(crate) fn put(

@@ -8,7 +8,14 @@ use std::{
 
 use dynkv_net::{Class, slack::slack};
 use dynkv_proto::{Actor, Ballot, BucketProperties, Digest, Failure, FailureCode, Frame, majority};
+use dynkv_replica::{
+    HANGS_AFTER, WrittenVersion,
+    partitions::Standing,
+    promises::Claim,
+    record::{Key, Place},
+};
 use dynkv_ring::NodeId;
+use dynkv_store::{Durability, StorageError};
 use dynkv_vclock::{CausalContext, Dot};
 use futures_util::{
     FutureExt, StreamExt,
@@ -32,16 +39,7 @@ use crate::{
         Core,
         remote::{SendOptions, Source, StampedState},
     },
-    partitions::Standing,
-    replica::{
-        HANGS_AFTER, WrittenVersion,
-        promises::Claim,
-        record::{Key, Place},
-    },
-    support::{
-        metrics::RequestOutcome,
-        storage::{Durability, StorageError},
-    },
+    support::metrics::RequestOutcome,
 };
 
 /// The timeout of hints that are placed after the answer to the client.

@@ -2,12 +2,10 @@
 
 use bytes::Bytes;
 use dynkv_proto::{ContextToken, Digest, EditMapReply, EndTurnReply, Frame, PutReply, State};
+use dynkv_replica::{WrittenVersion, record::shown};
 use dynkv_ring::{NodeId, Position};
 
-use crate::{
-    coordinator::{quorum::Need, trace::Trace},
-    replica::{WrittenVersion, record::shown},
-};
+use crate::coordinator::{quorum::Need, trace::Trace};
 
 /// What the client expects.
 #[derive(Clone, Copy)]

@@ -5,6 +5,10 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use dynkv_net::{Class, Liveness, silence::SILENT_MIN};
 use dynkv_proto::{Failure, FailureCode, Frame, PutId, PutLookup, PutLookupReply, PutOutcome};
+use dynkv_replica::{
+    Replica, ToWrite, WriteError,
+    record::{Incoming, Key},
+};
 use dynkv_ring::NodeId;
 use dynkv_vclock::Dot;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
@@ -19,10 +23,6 @@ use crate::{
     },
     core::Core,
     peers::{Patience, PeerError},
-    replica::{
-        Replica, ToWrite, WriteError,
-        record::{Incoming, Key},
-    },
 };
 
 /// If a client names more nodes that it has tried, every member is asked.

@@ -6,7 +6,14 @@
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{Actor, Conflict, DecodeError, FailureCode, MapLife, State};
+use dynkv_replica::{
+    hints::HintError,
+    partitions::{MergeError, Standing},
+    promises::Claim,
+    record::{Incoming, Key},
+};
 use dynkv_ring::NodeId;
+use dynkv_store::{Durability, Purpose, StorageError};
 use dynkv_vclock::Dot;
 
 use crate::{
@@ -14,17 +21,8 @@ use crate::{
         Core,
         remote::{self, SendError, SendOptions, Source, StampedState},
     },
-    partitions::{MergeError, Standing},
     peers::PeerError,
-    replica::{
-        hints::HintError,
-        promises::Claim,
-        record::{Incoming, Key},
-    },
-    support::{
-        background::Work,
-        storage::{Durability, Purpose, StorageError},
-    },
+    support::background::Work,
 };
 
 /// Why a state that was read again does not count.

@@ -3,17 +3,14 @@
 //! A fallback has only the additions of its hints, and a new disk only those since its start. A
 //! counter of 1,001 would read 1 there.
 
+use dynkv_replica::{
+    ToWrite, WrittenVersion,
+    partitions::Standing,
+    record::{Key, Place},
+};
 use dynkv_state::{Operation, ReadFirst};
 
-use crate::{
-    coordinator::request::Context,
-    core::Core,
-    partitions::Standing,
-    replica::{
-        ToWrite, WrittenVersion,
-        record::{Key, Place},
-    },
-};
+use crate::{coordinator::request::Context, core::Core};
 
 fn is_witness(place: &Place, standing: Standing) -> bool {
     *place == Place::Home && standing != Standing::LacksData

@@ -4,7 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dynkv_proto::{AttemptTimes, BucketProperties, Failure, FailureCode, PutId};
+use dynkv_replica::{
+    ToWrite, WriteError, WrittenVersion,
+    promises::{PermitState, WritePermit},
+    record::Place,
+};
 use dynkv_state::{ReadFirst, Refusal};
+use dynkv_store::{Durability, StorageError};
 use dynkv_vclock::HybridTime;
 use tokio::{
     sync::oneshot,
@@ -26,12 +32,6 @@ use crate::{
         },
     },
     core::Core,
-    replica::{
-        ToWrite, WriteError, WrittenVersion,
-        promises::{PermitState, WritePermit},
-        record::Place,
-    },
-    support::storage::{Durability, StorageError},
 };
 
 /// A version that this node has added to its copy.

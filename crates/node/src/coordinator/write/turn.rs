@@ -12,6 +12,7 @@ use dynkv_proto::{
     Actor, EndTurn, EndTurnReply, Failure, FailureCode, Get, State, TakeTurn, TakeTurnReply,
     TurnId, Version,
 };
+use dynkv_replica::{promises::WritePermit, record::shown};
 use dynkv_state::Operation;
 use dynkv_vclock::{CausalContext, Dot};
 use tokio::time::{Instant, timeout};
@@ -39,7 +40,6 @@ use crate::{
         },
     },
     core::Core,
-    replica::{promises::WritePermit, record::shown},
 };
 
 /// Other gateways wait so long for the write of a turn, plus the time for its bytes and its travel.

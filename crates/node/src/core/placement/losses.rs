@@ -6,9 +6,10 @@
 
 pub(crate) use dynkv_proto::Fate;
 use dynkv_proto::{Holder, waits_for_disks};
+use dynkv_replica::partitions::Members;
 use dynkv_ring::{NodeId, PartitionId};
 
-use crate::{cluster::View, core::Core, partitions::Members};
+use crate::{cluster::View, core::Core};
 
 pub(crate) fn fate(view: &View, replica: &Holder) -> Fate {
     replica.fate(&view.membership, &view.recoveries)

@@ -6,9 +6,10 @@ pub(crate) mod next_epoch;
 pub(crate) mod wanted;
 
 use dynkv_proto::Holder;
+use dynkv_replica::partitions::Part;
 use dynkv_ring::{NodeId, PartitionId};
 
-use crate::{cluster::View, core::Core, partitions::Part};
+use crate::{cluster::View, core::Core};
 
 /// The replicas that a partition should have: its nodes on the ring, each with its present disk.
 pub(crate) fn target(view: &View, partition: PartitionId) -> Vec<Holder> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dynkv_proto::majority;
+use dynkv_replica::partitions::{Members, Part};
 use dynkv_ring::{Membership, NodeId, PartitionId};
 
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
             losses::{Fate, with_fate},
         },
     },
-    partitions::{Members, Part},
 };
 
 /// The members, as the rules of a partition see them.

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dynkv_replica::partitions::Members;
 use dynkv_ring::{NodeId, PartitionId};
+use dynkv_store::Purpose;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
@@ -14,8 +16,6 @@ use crate::{
             target,
         },
     },
-    partitions::Members,
-    support::storage::Purpose,
 };
 
 /// The members from which each partition was copied: this node has everything they held then.

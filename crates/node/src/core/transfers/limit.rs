@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use dynkv_replica::notify::{ChangeListener, ChangeNotifier};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
-
-use crate::support::notify::{ChangeListener, ChangeNotifier};
 
 /// A limit on received bytes per second.
 ///

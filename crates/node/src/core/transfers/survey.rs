@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dynkv_proto::TransferState;
+use dynkv_replica::partitions::Members;
 use dynkv_ring::{NodeId, PartitionId};
 
 use crate::{
@@ -12,7 +13,6 @@ use crate::{
         placement::{has_its_disk, is_up, next_epoch::Freshness, target},
         transfers::copied::{CopiedPartitions, sources},
     },
-    partitions::Members,
 };
 
 /// Groups transfers by their state and peer: operators see one line for each group.

@@ -7,7 +7,9 @@ use std::{
 
 use dynkv_partition::{Enrolment, Partition, Role};
 use dynkv_proto::{Enrol, EnrolReply, Failure, FailureCode, Marks, majority};
+use dynkv_replica::partitions::{Standing, Written};
 use dynkv_ring::NodeId;
+use dynkv_store::StorageError;
 use futures_util::future::join_all;
 
 use crate::{
@@ -21,8 +23,6 @@ use crate::{
         },
     },
     gc::keepers::{ask, check, refusal},
-    partitions::{Standing, Written},
-    support::storage::StorageError,
 };
 
 /// The nodes to ask, and what they must answer.

@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use dynkv_proto::{Failure, FailureCode, RollCall, RollCallReply, Round};
+use dynkv_replica::partitions::{Part, Written};
 use dynkv_ring::NodeId;
+use dynkv_store::StorageError;
 use futures_util::future::join_all;
 
 use crate::{
@@ -16,8 +18,6 @@ use crate::{
         },
     },
     gc::keepers::{ask, check, refusal},
-    partitions::{Part, Written},
-    support::storage::StorageError,
 };
 
 /// Lists the wanted nodes, and asks those for which the rounds of this node's partitions wait.

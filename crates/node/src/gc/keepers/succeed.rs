@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use dynkv_partition::{List, Succession};
 use dynkv_proto::{KeeperList, KeeperListReply};
+use dynkv_replica::partitions::Part;
 use dynkv_ring::NodeId;
+use dynkv_store::StorageError;
 use futures_util::future::join_all;
 
-use crate::{core::Core, gc::keepers::ask, partitions::Part, support::storage::StorageError};
+use crate::{core::Core, gc::keepers::ask};
 
 /// Adds the lists of `sources`, which are sealed at `epoch`, to this node's list. Returns a source
 /// that has not answered, because the list would then be open without need.

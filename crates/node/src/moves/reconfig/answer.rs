@@ -5,11 +5,11 @@ use dynkv_proto::{
     ReconfigJoinReply, ReconfigPrepare, ReconfigPrepareReply, ReconfigReady, ReconfigReadyReply,
 };
 use dynkv_ring::{NodeId, PartitionId};
+use dynkv_store::StorageError;
 
 use crate::{
     core::{Core, placement::losses},
     moves::reconfig::{service::Reconfiguration, sick},
-    support::storage::StorageError,
 };
 
 impl Reconfiguration {

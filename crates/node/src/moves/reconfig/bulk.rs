@@ -29,24 +29,22 @@ use dynkv_net::Class;
 use dynkv_proto::{
     CopyRecords, CopyRecordsReply, Failure, FailureCode, Frame, put_copied, take_copied, value_hash,
 };
+use dynkv_replica::{
+    Replica,
+    copied::CopyProgress,
+    partitions::MergeError,
+    record::{Incoming, Key, Record, name_of, parse_name, partition_prefix},
+};
 use dynkv_ring::{NodeId, PartitionId};
+use dynkv_store::{Space, StorageError};
 use futures_util::future::{OptionFuture, join};
 
 use crate::{
     core::placement::can_wait,
     moves::reconfig::service::Reconfiguration,
-    partitions::MergeError,
     peers::PeerError,
     repair::anti_entropy::CompareError,
-    replica::{
-        Replica,
-        copied::CopyProgress,
-        record::{Incoming, Key, Record, name_of, parse_name, partition_prefix},
-    },
-    support::{
-        background::{Work, turn},
-        storage::{Space, StorageError},
-    },
+    support::background::{Work, turn},
 };
 
 /// The length of a piece without clients; beside clients it is an eighth. A node has one piece in

@@ -13,6 +13,7 @@ use dynkv_proto::{
     Accepted, Configuration, Digest, Frame, Holder, Message, ReconfigAccept, ReconfigAcceptReply,
     ReconfigJoin, ReconfigPrepare, ReconfigPrepareReply, Round, Vote, majority,
 };
+use dynkv_replica::partitions::{Members, Part};
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::timeout;
@@ -25,7 +26,6 @@ use crate::{
         next_epoch::{Freshness, shrinks},
     },
     moves::reconfig::{answer::knows_disks, service::Reconfiguration, sick},
-    partitions::{Members, Part},
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -331,7 +331,7 @@ impl Proposal<'_> {
     async fn ask<R: Message>(
         &self,
         frame: Frame,
-        own: impl Future<Output = Result<Vote, crate::support::storage::StorageError>>,
+        own: impl Future<Output = Result<Vote, dynkv_store::StorageError>>,
         vote: impl Fn(R) -> Vote,
         suffices: impl Fn(&[NodeId]) -> bool,
     ) -> Vec<(NodeId, Vote)> {

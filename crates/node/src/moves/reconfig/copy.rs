@@ -8,6 +8,7 @@ use std::{
 
 use dynkv_proto::TransferState;
 use dynkv_ring::NodeId;
+use dynkv_store::{Purpose, StorageError};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use thiserror::Error;
 use tokio::time::Instant;
@@ -20,7 +21,6 @@ use crate::{
     gc::keepers::succeed::take_lists,
     moves::reconfig::service::Reconfiguration,
     repair::anti_entropy::CompareError,
-    support::storage::{Purpose, StorageError},
 };
 
 /// The time to copy the latest writes while the partition is sealed.

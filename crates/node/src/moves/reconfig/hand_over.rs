@@ -17,7 +17,14 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_merkle::Span;
 use dynkv_proto::{Digest, TransferState, TreePosition};
+use dynkv_replica::{
+    Replica,
+    record::{Key, RecordAt, parse_record_key, partition_prefix},
+    records::RecordChange,
+    trees::index::{self, Indexed},
+};
 use dynkv_ring::{NodeId, PartitionCount, PartitionId, Position};
+use dynkv_store::{Apply, Done, Durability, Space, StorageError};
 use futures_util::{StreamExt, stream};
 use tokio::{
     sync::oneshot,
@@ -27,16 +34,7 @@ use tokio::{
 use crate::{
     core::{Core, placement::all_placed},
     moves::reconfig::service::Reconfiguration,
-    replica::{
-        Replica,
-        record::{Key, RecordAt, parse_record_key, partition_prefix},
-        records::RecordChange,
-        trees::index::{self, Indexed},
-    },
-    support::{
-        background::Work,
-        storage::{Apply, Done, Durability, Space, StorageError},
-    },
+    support::background::Work,
 };
 
 const PERIOD: Duration = Duration::from_millis(500);

@@ -37,6 +37,7 @@ use std::{
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{Frame, Holder, ReconfigReady, ReconfigReadyReply, Round};
+use dynkv_replica::partitions::Members;
 use dynkv_ring::{NodeId, PartitionId};
 use futures_util::{StreamExt, future::join_all, stream};
 use tokio::time::{Instant, timeout};
@@ -52,7 +53,6 @@ use crate::{
         },
     },
     moves::reconfig::change::{Attempted, Electorate, Gone, Voters},
-    partitions::Members,
 };
 
 /// How often to check the placement of partitions if no change is noticed.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use dynkv_replica::partitions::Members;
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 
@@ -14,7 +15,6 @@ use crate::{
         Core,
         placement::{are_same, has_its_disk, is_up, next_epoch::Freshness, target},
     },
-    partitions::Members,
 };
 
 /// Probes the other replicas of the partitions that should move. Without requests for a replica,

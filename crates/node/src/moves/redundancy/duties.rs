@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_proto::{RedundancyReply, Refill};
+use dynkv_replica::hints::Moment;
 use dynkv_ring::NodeId;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -19,7 +20,6 @@ use crate::{
     moves::redundancy::{
         FORMER_KEEPERS, HINTS_UNKNOWN, PERIOD, RedundancyWatch, SPREADING, keeps_hints,
     },
-    replica::hints::Moment,
     support::background::Work,
 };
 

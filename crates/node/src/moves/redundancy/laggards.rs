@@ -16,6 +16,7 @@ use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::{Frame, Holder, Holding, HoldingReply, Holdings, Request, Status, Transfers};
 use dynkv_ring::{NodeId, PartitionId};
+use dynkv_store::{Space, write_durably};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
@@ -30,7 +31,6 @@ use crate::{
             losses::{Fate, fate},
         },
     },
-    support::storage::{Space, write_durably},
 };
 
 const PASSED: Bytes = Bytes::from_static(b"stages-passed");

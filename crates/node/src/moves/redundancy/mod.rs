@@ -22,6 +22,8 @@ use parking_lot::Mutex;
 
 use self::duties::Duties;
 pub(crate) use self::laggards::Laggards;
+use dynkv_store::DiskProblem;
+
 use crate::{
     cluster::disk::is_refilling,
     core::{
@@ -30,7 +32,7 @@ use crate::{
     },
     moves::admission::is_disk_checked,
     repair::anti_entropy::AntiEntropy,
-    support::{data_dir::DataDir, storage::DiskProblem},
+    support::data_dir::DataDir,
 };
 
 /// The pause before a question or a transfer is repeated.

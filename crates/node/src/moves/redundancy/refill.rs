@@ -11,6 +11,7 @@ use dynkv_proto::{
     Frame, RECOVERY_CHANGE_KIND, RedundancyReply, Refill, Warning, WarningKind, majority,
 };
 use dynkv_ring::{Change, NodeId};
+use dynkv_store::{Space, write_durably};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
@@ -19,7 +20,6 @@ use crate::{
     core::placement::wanted::wanted,
     moves::redundancy::{CALL_TIMEOUT, FORMER_KEEPERS, PERIOD, RedundancyWatch},
     peers::PeerError,
-    support::storage::{Space, write_durably},
 };
 
 /// Limit for the members that a warning names.

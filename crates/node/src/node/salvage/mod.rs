@@ -11,26 +11,22 @@ mod tests;
 
 use std::path::Path;
 
-use dynkv_ring::Position;
-
-use crate::{
+use dynkv_replica::{
+    copied::COPIED,
+    hints::layout::{HINTS, Hint, QueueEntry, parse_hint_key, queue_key},
     partitions::MARKS,
-    replica::{
-        copied::COPIED,
-        hints::layout::{HINTS, Hint, QueueEntry, parse_hint_key, queue_key},
-        record::{Record, RecordAt, parse_record_key},
-        repair::summary_of,
-        sizes::SAVED_SIZES,
-        trees::{
-            SAVED,
-            index::{index_key, index_value, place_of},
-        },
-    },
-    support::{
-        data_dir::{DataDir, DataDirError},
-        storage::{Filler, FjallOptions, FjallStorage, Remains, Space, Storage, StorageError},
+    record::{Record, RecordAt, parse_record_key},
+    repair::summary_of,
+    sizes::SAVED_SIZES,
+    trees::{
+        SAVED,
+        index::{index_key, index_value, place_of},
     },
 };
+use dynkv_ring::Position;
+use dynkv_store::{Filler, FjallOptions, FjallStorage, Remains, Space, Storage, StorageError};
+
+use crate::support::data_dir::{DataDir, DataDirError};
 
 /// Opens the store. If it has lost data, the directory gets the disk id `new_disk`.
 pub(crate) fn open(

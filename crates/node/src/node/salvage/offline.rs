@@ -7,18 +7,14 @@ use std::{
 
 use bytes::Bytes;
 use dynkv_proto::{Buckets, State};
-use dynkv_ring::{History, Membership};
-
-use crate::{
-    cluster::HISTORY,
-    migration::merge_any_piece,
-    replica::{
-        hints::layout::{HINTS, Hint, record_key_of},
-        record::{Record, parse_record_key},
-    },
-    snapshots::snapshot_entries,
-    support::storage::{FjallStorage, Remains, Space, StorageError},
+use dynkv_replica::{
+    hints::layout::{HINTS, Hint, record_key_of},
+    record::{Record, parse_record_key},
 };
+use dynkv_ring::{History, Membership};
+use dynkv_store::{FjallStorage, Remains, Space, StorageError};
+
+use crate::{cluster::HISTORY, migration::merge_any_piece, snapshots::snapshot_entries};
 
 enum Source {
     Store(Remains),

@@ -3,11 +3,11 @@
 use std::{fs, ops::ControlFlow, path::PathBuf};
 
 use dynkv_proto::State;
+use dynkv_replica::{hints::layout::hint_key, record::record_key};
 use dynkv_ring::PartitionId;
 use tempfile::TempDir;
 
 use super::*;
-use crate::replica::{hints::layout::hint_key, record::record_key};
 
 const MARK: &[u8] = b"marks/\0\0";
 

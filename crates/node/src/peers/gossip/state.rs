@@ -12,6 +12,7 @@ use bytes::Bytes;
 use dynkv_gossip::{Config, Effect, Gossip, GrowSet, Incarnation, Latest};
 use dynkv_net::slack::slack;
 use dynkv_proto::{Announcement, Configuration, DecodeError, Level, NodeInfo, NodeLoad};
+use dynkv_replica::env::Env;
 use dynkv_ring::{Entry, History, NodeId, PartitionId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Notify, time::Instant};
@@ -26,7 +27,7 @@ use crate::{
         screen::screen,
         wire::{self, HistoryEntry, Holders, Id},
     },
-    support::{env::Env, metrics::Metrics},
+    support::metrics::Metrics,
 };
 
 /// How often this node checks whether its load has changed enough to be published.

@@ -6,7 +6,9 @@ use std::{
 };
 
 use dynkv_proto::NodeLoad;
+use dynkv_replica::env::Env;
 use dynkv_ring::{Change, Entry, History, NodeId};
+use dynkv_store::MemoryStorage;
 use tokio::time::advance;
 
 use crate::{
@@ -15,7 +17,7 @@ use crate::{
         tests::{info, load},
     },
     peers::gossip::{inner::rough, *},
-    support::{env::Env, metrics::Metrics, storage::MemoryStorage},
+    support::metrics::Metrics,
 };
 
 struct Run {

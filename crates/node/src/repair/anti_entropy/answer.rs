@@ -8,7 +8,13 @@ use dynkv_proto::{
     Failure, FailureCode, Frame, Stamp, StateEntry, StateQuery, States, StatesReply,
     TreeCompareReply, TreeRoots, TreeRootsReply,
 };
+use dynkv_replica::{
+    Replica,
+    record::{Key, parse_record_key},
+    trees::index::{Index, ReadAhead, to_entries},
+};
 use dynkv_ring::{NodeId, PartitionCount, PartitionId};
+use dynkv_store::{StorageError, write_durably};
 
 use crate::{
     core::{Core, placement::can_wait},
@@ -16,15 +22,7 @@ use crate::{
         lookup::{PLACES_MAX, partition_at},
         service::{AntiEntropy, comparable},
     },
-    replica::{
-        Replica,
-        record::{Key, parse_record_key},
-        trees::index::{Index, ReadAhead, to_entries},
-    },
-    support::{
-        background::Work,
-        storage::{StorageError, write_durably},
-    },
+    support::background::Work,
 };
 
 /// Bytes of states in one reply. A longer state is sent alone.

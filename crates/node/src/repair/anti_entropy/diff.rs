@@ -10,7 +10,9 @@ use dynkv_merkle::Difference;
 use dynkv_proto::{
     Conflict, Diff, DiffKey, DiffReply, DiffSide, Failure, FailureCode, Relation, State, StateQuery,
 };
+use dynkv_replica::record::Key;
 use dynkv_ring::NodeId;
+use dynkv_store::StorageError;
 use tokio::time::timeout;
 
 use crate::{
@@ -21,11 +23,7 @@ use crate::{
         pass::Pass,
         service::{AntiEntropy, DIFFS_MAX, permit},
     },
-    replica::record::Key,
-    support::{
-        background::{Work, turn},
-        storage::StorageError,
-    },
+    support::background::{Work, turn},
 };
 
 /// Keys in one reply: keeps it far below the longest header.

@@ -1,8 +1,9 @@
 //! The error of a comparison.
 
 use dynkv_ring::NodeId;
+use dynkv_store::StorageError;
 
-use crate::{peers::PeerError, support::storage::StorageError};
+use crate::peers::PeerError;
 
 /// Why a comparison of two nodes has failed. Differences found before that are valid.
 #[derive(Clone, Debug, thiserror::Error)]

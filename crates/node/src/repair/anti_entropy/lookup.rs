@@ -5,7 +5,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dynkv_merkle::Difference;
 use dynkv_proto::{Digest, Marks, StateEntry, StateQuery, States, StatesReply, TreePosition};
+use dynkv_replica::{
+    record::{Incoming, Key, parse_record_key},
+    trees::index::{Index, place_of},
+};
 use dynkv_ring::{NodeId, Position};
+use dynkv_store::StorageError;
 
 use crate::{
     core::Core,
@@ -13,14 +18,7 @@ use crate::{
         error::CompareError,
         service::{ask, permit},
     },
-    replica::{
-        record::{Incoming, Key, parse_record_key},
-        trees::index::{Index, place_of},
-    },
-    support::{
-        background::{Work, turn},
-        storage::StorageError,
-    },
+    support::background::{Work, turn},
 };
 
 /// Tree positions in one request: half a millisecond of reads from the cache.

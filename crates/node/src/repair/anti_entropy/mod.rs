@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! **Comparisons change nothing.** They only find keys. [`Replica`](crate::replica::Replica) merges
+//! **Comparisons change nothing.** They only find keys. [`Replica`](dynkv_replica::Replica) merges
 //! the states like any others, so a false difference, from trees that changed meanwhile, costs only
 //! messages.
 //!

@@ -5,18 +5,16 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 use dynkv_merkle::{Comparison, Difference, HandleError, Reply, RootsReply};
 use dynkv_proto::{Message, TreeCompare, TreeRoots};
+use dynkv_replica::{Replica, trees::index::Index};
 use dynkv_ring::NodeId;
+use dynkv_store::StorageError;
 
 use crate::{
     repair::anti_entropy::{
         error::CompareError,
         service::{AntiEntropy, ask, comparable, permit},
     },
-    replica::{Replica, trees::index::Index},
-    support::{
-        background::{Work, turn},
-        storage::StorageError,
-    },
+    support::background::{Work, turn},
 };
 
 /// The direction in which an exact comparison moves states.

@@ -10,7 +10,13 @@ use bytes::Bytes;
 use dynkv_merkle::Difference;
 use dynkv_net::Class;
 use dynkv_proto::{Conflict, State, StateQuery, States, TreePosition};
+use dynkv_replica::{
+    Replica,
+    record::{Incoming, Key, Place},
+    trees::index::ReadAhead,
+};
 use dynkv_ring::{NodeId, PartitionId, Position};
+use dynkv_store::StorageError;
 use futures_util::{StreamExt, stream};
 use tokio::sync::oneshot;
 
@@ -26,15 +32,7 @@ use crate::{
         progress::Moved,
         service::{AntiEntropy, permit},
     },
-    replica::{
-        Replica,
-        record::{Incoming, Key, Place},
-        trees::index::ReadAhead,
-    },
-    support::{
-        background::{Work, turn},
-        storage::StorageError,
-    },
+    support::background::{Work, turn},
 };
 
 /// Concurrent pushes.

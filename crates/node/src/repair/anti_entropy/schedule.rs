@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use dynkv_replica::env::Env;
 use dynkv_ring::NodeId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::Notify, time::Instant};
-
-use crate::support::env::Env;
 
 /// The shortest time between two comparisons of a pair of nodes, plus or minus a second.
 pub(super) const PERIOD: Duration = Duration::from_secs(5);

@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use dynkv_proto::Digest;
+use dynkv_replica::partitions::Partitions;
 use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 
-use crate::{cluster::View, core::Core, partitions::Partitions};
+use crate::{cluster::View, core::Core};
 
 /// The shared partitions of each peer.
 pub(super) type Shares = Arc<BTreeMap<NodeId, Vec<u32>>>;

@@ -4,12 +4,10 @@ use bytes::Bytes;
 use dynkv_proto::{
     DrainHints, DrainHintsReply, Failure, FailureCode, HintEntry, HintTotals, Hints, HintsReply,
 };
+use dynkv_replica::record::parse_record_key;
+use dynkv_store::StorageError;
 
-use crate::{
-    repair::hints::delivery::HintDelivery,
-    replica::record::parse_record_key,
-    support::{storage::StorageError, tasks},
-};
+use crate::{repair::hints::delivery::HintDelivery, support::tasks};
 
 /// Hints in one page at most: keeps a reply far below the longest header.
 const PAGE_HINTS_MAX: u32 = 1000;

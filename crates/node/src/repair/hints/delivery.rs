@@ -5,7 +5,14 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use bytes::Bytes;
 use dynkv_net::Class;
 use dynkv_proto::DecodeError;
+use dynkv_replica::{
+    Replica,
+    hints::QueuedHint,
+    partitions::{MergeError, Standing},
+    record::{Incoming, Key, parse_record_key, unreadable},
+};
 use dynkv_ring::NodeId;
+use dynkv_store::{Durability, Purpose, StorageError};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{sync::oneshot, time::MissedTickBehavior};
 
@@ -15,17 +22,8 @@ use crate::{
         placement::losses::{Fate, with_fate},
         remote::{self, SendError, SendOptions, Source, StampedState},
     },
-    partitions::{MergeError, Standing},
     peers::PeerError,
-    replica::{
-        Replica,
-        hints::QueuedHint,
-        record::{Incoming, Key, parse_record_key, unreadable},
-    },
-    support::{
-        background::{Work, turn},
-        storage::{Durability, Purpose, StorageError},
-    },
+    support::background::{Work, turn},
 };
 
 /// How often delivery is attempted. It also starts when a target comes up.

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use dynkv_proto::{Digest, Failure, FailureCode, TreeStatus, Trees, TreesReply};
+use dynkv_replica::trees::OfPartition;
 
-use crate::{repair::trees::service::TreeUpkeep, replica::trees::OfPartition};
+use crate::repair::trees::service::TreeUpkeep;
 
 /// Trees in one page at most: keeps a reply far below the longest header.
 const PAGE_TREES_MAX: u32 = 4096;

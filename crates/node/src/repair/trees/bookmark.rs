@@ -1,11 +1,9 @@
 //! Saves the position of the slow scrub, so that it continues after a restart.
 
 use bytes::Bytes;
+use dynkv_store::{Space, Storage, write_durably};
 
-use crate::{
-    repair::trees::scrub::Walk,
-    support::storage::{Space, Storage, write_durably},
-};
+use crate::repair::trees::scrub::Walk;
 
 const KEY: Bytes = Bytes::from_static(b"scrub");
 
@@ -56,8 +54,9 @@ impl Bookmark {
 
 #[cfg(test)]
 mod tests {
+    use dynkv_store::MemoryStorage;
+
     use super::*;
-    use crate::support::storage::MemoryStorage;
 
     #[tokio::test]
     async fn scrub_of_a_large_store_continues() {

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dynkv_merkle::Tree;
+use dynkv_replica::{Replica, hints::check::Checked, trees::build::Progress};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
         service::TreeUpkeep,
         verify::Verifier,
     },
-    replica::{Replica, hints::check::Checked, trees::build::Progress},
     support::background::Work,
 };
 

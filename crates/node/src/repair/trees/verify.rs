@@ -11,16 +11,16 @@ use dynkv_proto::{
     Failure, FailureCode, KeyName, RunState, StopVerifyReply, VerifyPhase, VerifyReply, VerifyRun,
     VerifyStatusReply,
 };
+use dynkv_replica::{hints::check::Checked, record::parse_record_key, scrub::CHUNK_BYTES};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     core::Core,
     repair::trees::{
-        scrub::{CHUNK_BYTES, Observer, RETRY_PAUSE, Step, Walk},
+        scrub::{Observer, RETRY_PAUSE, Step, Walk},
         service::TreeUpkeep,
         verification::Run,
     },
-    replica::{hints::check::Checked, record::parse_record_key},
 };
 
 /// The default for the bytes read each second: a fraction of what any disk can do.

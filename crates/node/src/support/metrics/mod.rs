@@ -4,14 +4,11 @@
 
 use std::{sync::atomic::AtomicU64, time::Duration};
 
+use dynkv_replica::metrics;
+use dynkv_store::{DiskProblem, StorageStats};
 use prometheus_client::{
     encoding::text::{encode_eof, encode_registry},
     metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
-};
-
-use crate::{
-    metrics,
-    support::storage::{DiskProblem, StorageStats},
 };
 
 mod bucket_requests;
@@ -191,7 +188,7 @@ impl Metrics {
     }
 
     /// These metrics and those of the node's replica, as OpenMetrics text.
-    pub(crate) fn text(&self, of_replica: &crate::replica::Metrics) -> String {
+    pub(crate) fn text(&self, of_replica: &dynkv_replica::Metrics) -> String {
         let mut text = String::new();
         for registry in [&self.registry, &of_replica.registry] {
             encode_registry(&mut text, registry).expect("writing to a String cannot fail");
