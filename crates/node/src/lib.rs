@@ -41,7 +41,6 @@ mod coordinator;
 mod core;
 mod gc;
 mod membership;
-mod migration;
 mod moves;
 mod node;
 mod peers;
@@ -52,33 +51,39 @@ mod space;
 mod support;
 mod watch;
 
-pub use cluster::{LoadError, NotServing, Unfounded, disk::is_old as disk_is_old};
-pub use dynkv_replica::env::Env;
-pub use dynkv_replica::notify::ChangeListener;
-#[doc(hidden)]
-pub use dynkv_store::durable::create_dir_durably;
-pub use membership::JoinError;
-pub use node::conversion::{ConvertError, convert_store};
-pub use node::{HINT_BYTES_MAX, Node, NodeConfig, Parts, StartError, StoreEnd, migrate_store};
-pub use repair::anti_entropy::{CompareError, KeyDifference};
-pub use snapshots::{
-    RestoreAs, RestoreError, Restored, WholeCluster, restore_absent, restore_snapshot,
-    snapshot_founding, snapshot_node,
+pub use dynkv_datadir::{
+    LoadError,
+    conversion::{ConvertError, convert_store},
+    disk::is_old as disk_is_old,
+    folder::DataDirError,
+    snapshot::{
+        RestoreAs, RestoreError, Restored, WholeCluster, restore_absent, restore_snapshot,
+        snapshot_founding, snapshot_node,
+    },
 };
-pub use support::background::BACKGROUND_SHARE_PERCENT;
-pub use support::data_dir::DataDirError;
-pub use support::memory::{MEMORY_BYTES_MIN, available_memory_bytes};
-
 pub use dynkv_net as net;
+pub use dynkv_replica::{env::Env, notify::ChangeListener};
 pub use dynkv_store as storage;
+
+pub use self::{
+    cluster::{NotServing, Unfounded},
+    membership::JoinError,
+    node::{HINT_BYTES_MAX, Node, NodeConfig, Parts, StartError, StoreEnd, migrate_store},
+    repair::anti_entropy::{CompareError, KeyDifference},
+    support::background::BACKGROUND_SHARE_PERCENT,
+    support::memory::{MEMORY_BYTES_MIN, available_memory_bytes},
+};
 
 #[doc(hidden)]
 pub use {
-    node::salvage::offline::NodeCopy,
-    peers::gossip::reencode_gossip,
-    snapshots::{
-        MergedSnapshots, begin_generation, count_snapshot_bytes, note_backup, snapshot_set,
+    dynkv_datadir::{
+        salvage::offline::NodeCopy,
+        snapshot::{
+            MergedSnapshots, begin_generation, count_snapshot_bytes, note_backup, snapshot_set,
+        },
     },
+    dynkv_store::durable::create_dir_durably,
+    peers::gossip::reencode_gossip,
 };
 
 #[cfg(doctest)]

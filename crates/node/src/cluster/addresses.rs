@@ -3,13 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use dynkv_datadir::history::NODES;
 use dynkv_proto::{NodeInfo, TooOld};
 use dynkv_replica::notify::ChangeNotifier;
 use dynkv_ring::NodeId;
 use dynkv_store::{Durability, Space, Storage, StorageError};
 use parking_lot::{Mutex, MutexGuard};
-
-use crate::cluster::NODES;
 
 /// The addresses and boot counters of all known nodes, this one included.
 pub(crate) struct Addresses {

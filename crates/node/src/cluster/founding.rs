@@ -4,16 +4,15 @@
 //! is answered, and never expires.
 
 use bytes::Bytes;
+use dynkv_datadir::{LoadError, history::HISTORY};
 use dynkv_proto::{Blob, Failure, FailureCode, Features, NodeInfo, Round};
 use dynkv_ring::{FoundingId, History, NodeId};
 use dynkv_store::{Space, Storage, StorageError, write_durably};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{
-    LoadError,
     serving::{OTHER_CA, Unfounded},
     state::Cluster,
-    stored_history::HISTORY,
     view::View,
 };
 

@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use dynkv_datadir::{LoadError, disk, folder::DataDir, history::StoredHistory};
 use dynkv_net::RevocationList;
 use dynkv_partition::Disk;
 use dynkv_proto::{Level, NodeInfo};
@@ -17,18 +18,12 @@ use dynkv_store::{Space, Storage, StorageError, write_durably};
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
 
-use crate::{
-    cluster::{
-        LoadError,
-        addresses::Addresses,
-        disk,
-        founding::{Record, Search},
-        removed::Removed,
-        serving::{LEFT, NotServing},
-        stored_history::StoredHistory,
-        view::View,
-    },
-    support::data_dir::DataDir,
+use crate::cluster::{
+    addresses::Addresses,
+    founding::{Record, Search},
+    removed::Removed,
+    serving::{LEFT, NotServing},
+    view::View,
 };
 
 /// Why a change of the history did not take effect.

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dynkv_datadir::folder::DataDir;
 use dynkv_proto::{FailureCode, Feature, Level, NodeInfo, Round};
 use dynkv_ring::{Change, Entry, Founding, FoundingId, History, Member, PartitionCount};
 use dynkv_store::{MemoryStorage, Space, write_durably};
 
-use crate::{cluster::*, support::data_dir::DataDir};
+use crate::cluster::*;
 
 pub(crate) fn info(id: &str, boot: u64, disk: u64, address: &str) -> NodeInfo {
     let id = id.parse().expect("a good id");

@@ -17,6 +17,7 @@ use std::{
     sync::Arc,
 };
 
+use dynkv_datadir::folder::DataDir;
 use dynkv_proto::{Recoveries, Warning, WarningKind};
 use dynkv_replica::{
     Replica,
@@ -33,7 +34,6 @@ use crate::{
     peers::{Peers, expiry_warnings, gossip::GossipState},
     support::{
         background::{Background, Work},
-        data_dir::DataDir,
         metrics::{Load, Metrics, UnusualKeys},
     },
 };
@@ -194,7 +194,7 @@ impl Core {
             .data_dir
             .lock()
             .as_ref()
-            .and_then(|dir| crate::cluster::torn::warning(&dir.store()));
+            .and_then(|dir| dynkv_datadir::torn::warning(&dir.store()));
         others.chain(host).chain(clocks).chain(certificates).chain(journals).chain(torn).collect()
     }
 

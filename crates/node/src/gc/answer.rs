@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use dynkv_datadir::disk::is_refilling;
 use dynkv_proto::{
     Digest, Failure, FailureCode, GcAskBatchReply, GcAskKeeper, GcAskKeeperReply, GcDecide, GcDrop,
     GcDropReply, GcKey, GcPrepare, GcVotesReply, Marks, Round,
@@ -17,7 +18,7 @@ use dynkv_store::{Apply, Done, Durability, StorageError, Transaction};
 use tokio::sync::oneshot;
 
 use crate::{
-    cluster::{View, disk::is_refilling},
+    cluster::View,
     core::{
         Core,
         placement::{losses::disk_that_may_return, wanted::are_all_asked},

@@ -24,6 +24,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use dynkv_datadir::disk;
 use dynkv_net::Class;
 use dynkv_proto::{
     Admit, AdmitReply, Failure, FailureCode, Frame, Holder, Marks, NodeInfo, PartitionMarks,
@@ -39,7 +40,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
-    cluster::{NotServing, View, disk},
+    cluster::{NotServing, View},
     core::{Core, placement::losses::is_awaited},
     membership::MembershipChanges,
     peers::PeerError,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dynkv_datadir::{LoadError, folder::DataDir};
 use dynkv_net::Endpoint;
 use dynkv_proto::{Level, NodeInfo};
 use dynkv_replica::{Replica, env::Env};
@@ -11,7 +12,7 @@ use tokio::{task::JoinHandle, time::Instant};
 use tracing::debug_span;
 
 use crate::{
-    cluster::{Cluster, LoadError},
+    cluster::Cluster,
     coordinator::Coordinator,
     core::{Core, transfers::Transfers},
     gc::{GarbageCollector, keepers},
@@ -32,7 +33,6 @@ use crate::{
     space::{DiskReport, count_partitions, follow_quotas, free_expired_values},
     support::{
         background::{Background, Work},
-        data_dir::DataDir,
         metrics::{Load, Metrics, UnusualKeys},
         tasks,
     },

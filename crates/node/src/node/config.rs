@@ -2,16 +2,14 @@
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
+use dynkv_datadir::{LoadError, folder::DataDirError};
 use dynkv_net::{BindError, Endpoint, Identity};
 use dynkv_proto::{BelowFloor, Level, NodeInfo};
 use dynkv_replica::env::Env;
 use dynkv_store::{Storage, StorageError};
 use thiserror::Error;
 
-use crate::{
-    cluster::LoadError,
-    support::{background::BACKGROUND_SHARE_PERCENT, data_dir::DataDirError},
-};
+use crate::support::background::BACKGROUND_SHARE_PERCENT;
 
 /// The default limit for the bytes of hints that a node keeps.
 pub const HINT_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;

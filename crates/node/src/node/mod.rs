@@ -1,16 +1,7 @@
 //! The public interface of a node: start, founding, status and shutdown.
-//!
-//! Each part uses only parts in lower rows. `*` stands for the other files.
-//!
-//! ```text
-//! *
-//! conversion salvage
-//! ```
 
 mod assembly;
 mod config;
-pub(crate) mod conversion;
-pub(crate) mod salvage;
 mod store;
 
 pub use self::{
@@ -19,6 +10,7 @@ pub use self::{
 };
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
+use dynkv_datadir::{LoadError, folder::DataDir};
 use dynkv_net::{Endpoint, Identity, IdentityError, Options, slack::slack, socket::WrapSocket};
 use dynkv_proto::{Create, CreateReply, Failure, NodeInfo};
 use dynkv_replica::{env::Env, notify::ChangeListener};
@@ -29,7 +21,7 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use crate::{
-    cluster::{LoadError, NotServing},
+    cluster::NotServing,
     core::{Core, placement},
     membership::JoinError,
     node::{
@@ -38,10 +30,7 @@ use crate::{
     },
     repair::anti_entropy::{CompareError, KeyDifference},
     server::{self, Server},
-    support::{
-        data_dir::DataDir,
-        memory::{MEMORY_BYTES_MIN, MemoryPlan, available_memory_bytes},
-    },
+    support::memory::{MEMORY_BYTES_MIN, MemoryPlan, available_memory_bytes},
 };
 
 /// How often the state of the store is checked.

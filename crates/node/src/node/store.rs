@@ -2,16 +2,20 @@
 
 use std::path::Path;
 
+use dynkv_datadir::{
+    LoadError,
+    conversion::small_options,
+    disk,
+    folder::{DataDir, DataDirError},
+    history,
+    migration::Migration,
+    salvage, torn,
+};
 use dynkv_proto::Level;
 use dynkv_replica::env::Env;
 use dynkv_store::{FjallOptions, FjallStorage, Storage, write_durably};
 
-use crate::{
-    cluster::{self, LoadError, disk, torn},
-    migration::Migration,
-    node::{config::StartError, conversion::small_options, salvage},
-    support::data_dir::{DataDir, DataDirError},
-};
+use crate::node::config::StartError;
 
 fn open_store(
     data_dir: &mut DataDir,
@@ -39,7 +43,7 @@ pub(super) async fn prepare_store(
     }
     data_dir.raise_format(Level::FLOOR)?;
     if disk::is_old(&storage).map_err(LoadError::from)? {
-        let carried = cluster::carried_over(&storage).map_err(LoadError::from)?;
+        let carried = history::carried_over(&storage).map_err(LoadError::from)?;
         storage.close();
         drop(storage);
         let aside = data_dir.set_aside(env.random())?;

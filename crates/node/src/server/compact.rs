@@ -1,8 +1,9 @@
 //! Answers `dyn compact`: the store writes its files anew.
 
+use dynkv_datadir::{folder::DataDir, torn};
 use dynkv_proto::{Compact, CompactReply};
 
-use crate::{cluster::torn, core::Core, support::data_dir::DataDir};
+use crate::core::Core;
 
 /// Requests a run, or tells how far one has come.
 pub(super) fn compact(core: &Core, request: &Compact) -> CompactReply {

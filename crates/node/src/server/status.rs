@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
+use dynkv_datadir::disk::is_refilling;
 use dynkv_net::{PeerName, RequestBytes};
 use dynkv_proto::{
     Digest, Failure, HealthReply, Holding, HoldingReply, Overdue, OverdueCause, PackedHistory,
@@ -12,7 +13,7 @@ use dynkv_ring::{NodeId, PartitionId};
 use tokio::{task::spawn_blocking, time::Instant};
 
 use crate::{
-    cluster::{View, disk::is_refilling},
+    cluster::View,
     core::{
         Core,
         placement::{all_placed, is_up, losses},

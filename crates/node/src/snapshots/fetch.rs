@@ -8,6 +8,10 @@
 use std::{collections::VecDeque, fs, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use dynkv_datadir::snapshot::{
+    file::Reader,
+    shelf::{self, Content},
+};
 use dynkv_proto::{
     BeginFetch, BeginFetchReply, DeleteSnapshot, DeleteSnapshotReply, EndFetch, Failure,
     FailureCode, FetchPiece, FetchPieceReply, NoteBackup, NotedReply, PIECE_BYTES,
@@ -17,11 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
-    snapshots::{
-        file::Reader,
-        service::{SnapshotService, check_name, on_disk, refused},
-        shelf::{self, Content},
-    },
+    snapshots::service::{SnapshotService, check_name, on_disk, refused},
     support::background::Work,
 };
 

@@ -3,6 +3,13 @@
 use std::{fs, io, ops::ControlFlow, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use dynkv_datadir::{
+    folder,
+    snapshot::{
+        file::{Header, SPACES, Writer},
+        shelf::{PARTIAL, Shelf, absolute},
+    },
+};
 use dynkv_net::slack::slack;
 use dynkv_proto::{
     CreateSnapshotReply, Failure, FailureCode, Freeze, FreezeReply, RunState, SnapshotInfo,
@@ -18,12 +25,8 @@ use tokio::{
 
 use crate::{
     core::Core,
-    snapshots::{
-        fetch::Fetches,
-        file::{Header, SPACES, Writer},
-        shelf::{PARTIAL, Shelf, absolute},
-    },
-    support::{background::Work, data_dir, tasks},
+    snapshots::fetch::Fetches,
+    support::{background::Work, tasks},
 };
 
 /// The longest time for which writes may wait so that all nodes take their snapshots at the same
@@ -241,9 +244,9 @@ impl SnapshotService {
         let is_of_backup = TakeSnapshot::is_backup_set(header.set);
         let (folder, file) = (directory.to_owned(), partial.clone());
         let writer = spawn_blocking(move || {
-            data_dir::create_private(&folder)?;
+            folder::create_private(&folder)?;
             // Copies of the file inherit its mode.
-            Writer::create(&file, &header).inspect(|_| data_dir::restrict(&file))
+            Writer::create(&file, &header).inspect(|_| folder::restrict(&file))
         });
         let writer = writer.await??;
         let mut copy = Copy { view, writer, space: 0, from: Bytes::new() };

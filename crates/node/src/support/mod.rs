@@ -9,7 +9,6 @@
 //! ```
 
 pub(crate) mod background;
-pub(crate) mod data_dir;
 pub(crate) mod memory;
 pub(crate) mod metrics;
 pub(crate) mod tasks;

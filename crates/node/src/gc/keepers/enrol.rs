@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use dynkv_datadir::disk;
 use dynkv_partition::{Enrolment, Partition, Role};
 use dynkv_proto::{Enrol, EnrolReply, Failure, FailureCode, Marks, majority};
 use dynkv_replica::partitions::{Standing, Written};
@@ -13,7 +14,7 @@ use dynkv_store::StorageError;
 use futures_util::future::join_all;
 
 use crate::{
-    cluster::{View, disk},
+    cluster::View,
     core::{
         Core,
         placement::{

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use dynkv_datadir::disk::is_refilling;
 use dynkv_proto::{Failure, FailureCode, RollCall, RollCallReply, Round};
 use dynkv_replica::partitions::{Part, Written};
 use dynkv_ring::NodeId;
@@ -9,7 +10,7 @@ use dynkv_store::StorageError;
 use futures_util::future::join_all;
 
 use crate::{
-    cluster::{View, disk::is_refilling},
+    cluster::View,
     core::{
         Core,
         placement::{

@@ -13,6 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use dynkv_datadir::disk::CAUGHT_UP;
 use dynkv_net::Class;
 use dynkv_proto::{Frame, Holder, Holding, HoldingReply, Holdings, Request, Status, Transfers};
 use dynkv_ring::{NodeId, PartitionId};
@@ -23,7 +24,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::sleep;
 
 use crate::{
-    cluster::{View, disk::CAUGHT_UP},
+    cluster::View,
     core::{
         Core,
         placement::{

@@ -22,17 +22,16 @@ use parking_lot::Mutex;
 
 use self::duties::Duties;
 pub(crate) use self::laggards::Laggards;
+use dynkv_datadir::{disk::is_refilling, folder::DataDir};
 use dynkv_store::DiskProblem;
 
 use crate::{
-    cluster::disk::is_refilling,
     core::{
         Core,
         placement::{all_placed, losses},
     },
     moves::admission::is_disk_checked,
     repair::anti_entropy::AntiEntropy,
-    support::data_dir::DataDir,
 };
 
 /// The pause before a question or a transfer is repeated.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use dynkv_datadir::disk::REFILLING;
 use dynkv_net::Class;
 use dynkv_proto::{
     Frame, RECOVERY_CHANGE_KIND, RedundancyReply, Refill, Warning, WarningKind, majority,
@@ -16,7 +17,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use crate::{
-    cluster::{View, disk::REFILLING},
+    cluster::View,
     core::placement::wanted::wanted,
     moves::redundancy::{CALL_TIMEOUT, FORMER_KEEPERS, PERIOD, RedundancyWatch},
     peers::PeerError,

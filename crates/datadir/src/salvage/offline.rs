@@ -14,7 +14,7 @@ use dynkv_replica::{
 use dynkv_ring::{History, Membership};
 use dynkv_store::{FjallStorage, Remains, Space, StorageError};
 
-use crate::{cluster::HISTORY, migration::merge_any_piece, snapshots::snapshot_entries};
+use crate::{history::HISTORY, migration::merge_any_piece, snapshot::snapshot_entries};
 
 enum Source {
     Store(Remains),

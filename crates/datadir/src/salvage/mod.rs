@@ -5,7 +5,7 @@
 //! - A store keeps its disk id only if it has every synced write.
 //! - Its marks are not newer than any of its records and hints.
 
-pub(crate) mod offline;
+pub mod offline;
 #[cfg(test)]
 mod tests;
 
@@ -26,10 +26,10 @@ use dynkv_replica::{
 use dynkv_ring::Position;
 use dynkv_store::{Filler, FjallOptions, FjallStorage, Remains, Space, Storage, StorageError};
 
-use crate::support::data_dir::{DataDir, DataDirError};
+use crate::folder::{DataDir, DataDirError};
 
 /// Opens the store. If it has lost data, the directory gets the disk id `new_disk`.
-pub(crate) fn open(
+pub fn open(
     data_dir: &mut DataDir,
     options: &FjallOptions,
     new_disk: u64,

@@ -18,12 +18,12 @@ use dynkv_store::Space;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::support::data_dir::{FORMAT, Identity};
+use crate::folder::{FORMAT, Identity};
 
 const MAGIC: &[u8] = b"dynkv snapshot 1\n";
 
 /// The spaces by their numbers in the file.
-pub(super) const SPACES: [Space; 4] = [Space::Records, Space::Meta, Space::Hints, Space::Digests];
+pub const SPACES: [Space; 4] = [Space::Records, Space::Meta, Space::Hints, Space::Digests];
 
 /// In place of the number of a space: the last entry was before.
 const END: u8 = 0xff;
@@ -33,30 +33,30 @@ const LENGTH_MAX: u64 = 1 << 30;
 
 /// The first part of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Header {
+pub struct Header {
     /// When it was taken, in milliseconds since 1970.
-    pub(super) time_ms: u64,
+    pub time_ms: u64,
     /// Whose store it is.
-    pub(super) identity: Identity,
+    pub identity: Identity,
     /// The number that the files of all nodes have in common; 0 if the file has none.
     #[serde(default)]
-    pub(super) set: u64,
+    pub set: u64,
     /// The number of files of the set that make up the whole cluster at one moment. 0 if a member
     /// was left out, or if this node has written between the freeze and the snapshot.
     #[serde(default)]
-    pub(super) set_size: u32,
+    pub set_size: u32,
 }
 
 /// Writes a snapshot.
-pub(super) struct Writer {
+pub struct Writer {
     out: BufWriter<File>,
     sum: Xxh3,
-    pub(super) bytes: u64,
+    pub bytes: u64,
     entries: u64,
 }
 
 impl Writer {
-    pub(super) fn create(path: &Path, header: &Header) -> io::Result<Writer> {
+    pub fn create(path: &Path, header: &Header) -> io::Result<Writer> {
         let out = BufWriter::with_capacity(256 * 1024, File::create(path)?);
         let mut writer = Writer { out, sum: Xxh3::new(), bytes: 0, entries: 0 };
         writer.write(MAGIC)?;
@@ -72,7 +72,7 @@ impl Writer {
     }
 
     /// Writes an entry of the space with this number.
-    pub(super) fn entry(&mut self, space: u8, key: &[u8], value: &[u8]) -> io::Result<()> {
+    pub fn entry(&mut self, space: u8, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.entries += 1;
         self.write(&[space])?;
         // Records are far shorter than 4 GiB.
@@ -83,12 +83,12 @@ impl Writer {
     }
 
     /// Brings what was written to the disk. In small steps, this does not slow down other writes.
-    pub(super) fn sync(&mut self) -> io::Result<()> {
+    pub fn sync(&mut self) -> io::Result<()> {
         self.out.flush()?;
         self.out.get_ref().sync_data()
     }
 
-    pub(super) fn finish(mut self) -> io::Result<()> {
+    pub fn finish(mut self) -> io::Result<()> {
         self.write(&[END])?;
         self.write(&self.entries.to_be_bytes())?;
         let sum = self.sum.digest();
@@ -99,11 +99,11 @@ impl Writer {
 }
 
 /// Reads a snapshot.
-pub(super) struct Reader {
+pub struct Reader {
     input: BufReader<File>,
     sum: Xxh3,
     entries: u64,
-    pub(super) header: Header,
+    pub header: Header,
 }
 
 fn damaged(reason: &str) -> io::Error {
@@ -118,7 +118,7 @@ fn newer(what: &str, found: impl Display, known: impl Display) -> io::Error {
 }
 
 impl Reader {
-    pub(super) fn open(path: &Path) -> io::Result<Reader> {
+    pub fn open(path: &Path) -> io::Result<Reader> {
         Reader::of(File::open(path)?)
     }
 

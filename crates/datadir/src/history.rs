@@ -8,26 +8,26 @@ use bytes::Bytes;
 use dynkv_ring::History;
 use dynkv_store::{Space, Storage, StorageError, write_durably};
 
-use crate::cluster::LoadError;
+use crate::LoadError;
 
 /// The key of the base. The keys of the parts begin with it, too.
-pub(crate) const HISTORY: Bytes = Bytes::from_static(b"history");
+pub const HISTORY: Bytes = Bytes::from_static(b"history");
 
 /// The prefix of the keys of parts. The number of the part follows, as a `u64` in big-endian order.
 const PARTS: &[u8] = b"history/";
 
 /// The key of the addresses and boot counters of all known nodes.
-pub(crate) const NODES: Bytes = Bytes::from_static(b"nodes");
+pub const NODES: Bytes = Bytes::from_static(b"nodes");
 
 /// Writes the changes of the history.
-pub(super) struct StoredHistory {
+pub struct StoredHistory {
     /// Advances only after a successful write, so that the next change overwrites a failed one.
     next_part: u64,
 }
 
 impl StoredHistory {
     /// Reads the history. It is empty before the founding.
-    pub(super) fn load(storage: &dyn Storage) -> Result<(StoredHistory, History), LoadError> {
+    pub fn load(storage: &dyn Storage) -> Result<(StoredHistory, History), LoadError> {
         let (mut history, mut next_part) = (History::new(), 0);
         for (key, value) in pieces(storage)? {
             merge_piece(&mut history, &value).map_err(|reason| LoadError::History { reason })?;
@@ -41,7 +41,7 @@ impl StoredHistory {
     }
 
     /// Stores `grown`, which contains the `stored` history.
-    pub(super) async fn store(
+    pub async fn store(
         &mut self,
         storage: &dyn Storage,
         stored: &History,
@@ -73,7 +73,7 @@ pub(crate) fn merge_piece(history: &mut History, piece: &[u8]) -> Result<(), Str
 
 /// What an empty store may take over from an old copy that is set aside: the membership history and
 /// the addresses of the nodes.
-pub(crate) fn carried_over(
+pub fn carried_over(
     storage: &dyn Storage,
 ) -> Result<Vec<(Space, Bytes, Option<Bytes>)>, StorageError> {
     let nodes = storage.get(Space::Meta, &NODES)?.map(|value| (NODES, value));

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dynkv_proto::{Warning, WarningKind};
 use dynkv_store::{Space, Storage, StorageError, write_durably};
 
-use crate::cluster::disk::{REFILLING, TORN};
+use crate::disk::{REFILLING, TORN};
 
 /// The extension of the file in which the store has kept the batches.
 const NEW: &str = "unreadable";
@@ -26,18 +26,14 @@ fn files(store: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 /// All files in which the store has kept batches behind a tear, whatever its cause.
-pub(crate) fn all_files(store: &Path) -> Vec<PathBuf> {
+pub fn all_files(store: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(store).into_iter().flatten().flatten();
     let torn = entries.filter(|entry| entry.file_name().to_string_lossy().contains(".torn-"));
     torn.map(|entry| entry.path()).collect()
 }
 
 /// Begins a refill if the store has such batches that no earlier start has noticed.
-pub(crate) async fn note(
-    store: &Path,
-    boot: u64,
-    storage: &dyn Storage,
-) -> Result<(), StorageError> {
+pub async fn note(store: &Path, boot: u64, storage: &dyn Storage) -> Result<(), StorageError> {
     for file in files(store, NEW) {
         let mark = (Space::Meta, REFILLING, Some(Bytes::from_static(TORN)));
         write_durably(storage, vec![mark]).await?;
@@ -50,7 +46,7 @@ pub(crate) async fn note(
 }
 
 /// Names such a file, until an operator has deleted them all.
-pub(crate) fn warning(store: &Path) -> Option<Warning> {
+pub fn warning(store: &Path) -> Option<Warning> {
     let text = format!(
         "its journal had an unreadable page, and it has set the later writes aside: {}",
         files(store, NOTED).into_iter().min()?.display()

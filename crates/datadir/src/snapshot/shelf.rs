@@ -17,13 +17,13 @@ use dynkv_ring::NodeId;
 use dynkv_store::durable::replace;
 
 use crate::{
-    snapshots::file::{Header, Reader},
-    support::data_dir::{DELETING, SNAPSHOTS},
+    folder::{DELETING, SNAPSHOTS},
+    snapshot::file::{Header, Reader},
 };
 
 /// The end of the name of a complete file, and of one that is being written.
 const COMPLETE: &str = "snapshot";
-pub(super) const PARTIAL: &str = "partial";
+pub const PARTIAL: &str = "partial";
 
 /// The file with the time of the latest backup, in milliseconds since 1970.
 const LAST_BACKUP: &str = "last-backup";
@@ -39,34 +39,34 @@ const ENTRIES_MAX: usize = 50_000;
 
 /// The data directory of a node.
 #[derive(Clone)]
-pub(super) struct Shelf {
-    pub(super) root: PathBuf,
-    pub(super) node: NodeId,
+pub struct Shelf {
+    pub root: PathBuf,
+    pub node: NodeId,
 }
 
 /// A snapshot or a store, as it was found.
-pub(super) struct Content {
-    pub(super) path: PathBuf,
-    pub(super) time_ms: u64,
-    pub(super) entries: Vec<FetchEntry>,
+pub struct Content {
+    pub path: PathBuf,
+    pub time_ms: u64,
+    pub entries: Vec<FetchEntry>,
     /// The header and the last eight bytes of a snapshot, which are its checksum.
-    pub(super) snapshot: Option<(Header, [u8; 8])>,
+    pub snapshot: Option<(Header, [u8; 8])>,
 }
 
 impl Shelf {
-    pub(super) fn folder(&self) -> PathBuf {
+    pub fn folder(&self) -> PathBuf {
         self.root.join(SNAPSHOTS)
     }
 
     /// The file of a snapshot, with and without the node's id in its name. New files have the id,
     /// so that those of all nodes can be copied to one folder.
-    pub(super) fn files_of(&self, name: &str) -> [PathBuf; 2] {
+    pub fn files_of(&self, name: &str) -> [PathBuf; 2] {
         [format!("{name}.{}.{COMPLETE}", self.node), format!("{name}.{COMPLETE}")]
             .map(|file| self.folder().join(file))
     }
 
     /// The file or folder with this name, if there is one.
-    pub(super) fn find(&self, name: &str) -> Option<PathBuf> {
+    pub fn find(&self, name: &str) -> Option<PathBuf> {
         let kind = |path: &Path| fs::symlink_metadata(path).ok();
         if is_store_name(name) {
             return Some(self.root.join(name)).filter(|it| kind(it).is_some_and(|it| it.is_dir()));
@@ -76,7 +76,7 @@ impl Shelf {
     }
 
     /// The complete snapshots.
-    pub(super) fn snapshots(&self) -> Vec<SnapshotInfo> {
+    pub fn snapshots(&self) -> Vec<SnapshotInfo> {
         let files = fs::read_dir(self.folder()).into_iter().flatten().flatten();
         let info = |file: fs::DirEntry| {
             let name = file.file_name().to_str()?.split('.').next()?.to_owned();
@@ -94,7 +94,7 @@ impl Shelf {
     }
 
     /// The complete files that backups have taken.
-    pub(super) fn files_of_backups(&self) -> Vec<PathBuf> {
+    pub fn files_of_backups(&self) -> Vec<PathBuf> {
         let is_of_backup = |path: &PathBuf| {
             Reader::open(path).is_ok_and(|file| TakeSnapshot::is_backup_set(file.header.set))
         };
@@ -102,7 +102,7 @@ impl Shelf {
     }
 
     /// The stores that were set aside. One that cannot be read has the size 0.
-    pub(super) fn stores(&self) -> Vec<StoreAside> {
+    pub fn stores(&self) -> Vec<StoreAside> {
         let folders = fs::read_dir(&self.root).into_iter().flatten().flatten();
         let names = folders.filter_map(|folder| folder.file_name().into_string().ok());
         let info = |name: String| {
@@ -118,7 +118,7 @@ impl Shelf {
     }
 
     /// Removes the files that an earlier process has not completed.
-    pub(super) fn remove_partial(&self) {
+    pub fn remove_partial(&self) {
         for file in fs::read_dir(self.folder()).into_iter().flatten().flatten() {
             if file.file_name().to_string_lossy().ends_with(&format!(".{}.{PARTIAL}", self.node)) {
                 // The next start tries again.
@@ -128,7 +128,7 @@ impl Shelf {
     }
 
     /// Deletes a store. Under its name it is complete or gone, also after a crash.
-    pub(super) fn remove_store(&self, name: &str) -> io::Result<()> {
+    pub fn remove_store(&self, name: &str) -> io::Result<()> {
         let doomed = self.root.join(format!("{DELETING}{name}"));
         fs::rename(self.root.join(name), &doomed)?;
         File::open(&self.root)?.sync_all()?;
@@ -136,7 +136,7 @@ impl Shelf {
     }
 
     /// The time that [`note_backup`] has written, or 0.
-    pub(super) fn backup_ms(&self) -> u64 {
+    pub fn backup_ms(&self) -> u64 {
         let text = fs::read_to_string(self.root.join(LAST_BACKUP));
         text.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
     }
@@ -162,20 +162,20 @@ pub(super) fn is_fetched(store: &Path) -> bool {
 }
 
 /// Marks a store as fetched. The mark is inside the store, so it is deleted with the store.
-pub(super) fn note_fetched(store: &Path) -> io::Result<()> {
+pub fn note_fetched(store: &Path) -> io::Result<()> {
     if !is_fetched(store) {
         File::create_new(mark_of(store))?;
     }
     File::open(store)?.sync_all()
 }
 
-pub(super) fn absolute(path: &Path) -> String {
+pub fn absolute(path: &Path) -> String {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| PathBuf::from(path));
     absolute.display().to_string()
 }
 
 impl Content {
-    pub(super) fn of_snapshot(path: &Path) -> io::Result<Content> {
+    pub fn of_snapshot(path: &Path) -> io::Result<Content> {
         // One open file for all of it, because the name may get another snapshot at any time.
         let mut file = File::open(path)?;
         let (bytes, seal) = (file.metadata()?.len(), last_bytes(&mut file)?);
@@ -189,7 +189,7 @@ impl Content {
         })
     }
 
-    pub(super) fn of_store(path: &Path) -> io::Result<Content> {
+    pub fn of_store(path: &Path) -> io::Result<Content> {
         let mut content =
             Content { path: path.into(), time_ms: 0, entries: Vec::new(), snapshot: None };
         let mut folders = vec![String::new()];
@@ -226,7 +226,7 @@ impl Content {
     }
 
     /// Reads a part of a file. `None` if the file is not the one that was found.
-    pub(super) fn read(
+    pub fn read(
         &self,
         entry: &FetchEntry,
         offset: u64,

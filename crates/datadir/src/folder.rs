@@ -138,7 +138,7 @@ struct Stamp {
 
 /// The contents of `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub struct Identity {
     pub(crate) format: u32,
     cluster: String,
     pub(crate) node: String,
@@ -153,7 +153,7 @@ pub(crate) struct Identity {
 
 impl Identity {
     /// Raises the format to the one that the data of `level` needs. Never lowers it.
-    pub(crate) fn raise_format(&mut self, level: Level) {
+    pub fn raise_format(&mut self, level: Level) {
         let needed = if level >= Level::SAFETY { FORMAT } else { FORMAT_OF_FLOOR };
         self.format = self.format.max(needed);
     }
@@ -161,12 +161,12 @@ impl Identity {
 
 /// A locked data directory. Dropping the value releases the lock.
 #[derive(Debug)]
-pub(crate) struct DataDir {
+pub struct DataDir {
     path: PathBuf,
     /// Random, drawn when the store was created.
-    pub(crate) disk: u64,
+    pub disk: u64,
     /// The number of starts, including this one.
-    pub(crate) boot: u64,
+    pub boot: u64,
     identity: Identity,
     _lock: File,
 }
@@ -174,7 +174,7 @@ pub(crate) struct DataDir {
 impl DataDir {
     /// Opens the directory `path` for `node` of `cluster`. Creates it with the disk id `new_disk`
     /// if it does not exist.
-    pub(crate) fn open(
+    pub fn open(
         path: &Path,
         cluster: &str,
         node: NodeId,
@@ -246,7 +246,7 @@ impl DataDir {
 
     /// Renames the store, which must be closed, so that an empty one with the disk id `new_disk`
     /// can take its place. Returns the new path.
-    pub(crate) fn set_aside(&mut self, new_disk: u64) -> Result<PathBuf, DataDirError> {
+    pub fn set_aside(&mut self, new_disk: u64) -> Result<PathBuf, DataDirError> {
         let aside = self.path.join(format!("store.aside-{:016x}-{}", self.disk, self.boot));
         self.identity.disk = new_disk;
         // The identity is written first. A crash before the rename leaves the old store under the
@@ -298,7 +298,7 @@ impl DataDir {
     }
 
     /// Opens the directory of any node, which must have a store.
-    pub(crate) fn open_existing(path: &Path) -> Result<DataDir, DataDirError> {
+    pub fn open_existing(path: &Path) -> Result<DataDir, DataDirError> {
         let file = path.join("node.json");
         let damaged = |reason: String| DataDirError::Damaged { path: file.clone(), reason };
         let has_store = !FjallStorage::is_missing(&path.join("store")).unwrap_or(false);
@@ -334,7 +334,7 @@ impl DataDir {
     }
 
     /// Removes the remains of rebuilds, conversions and deletions. The store must be intact.
-    pub(crate) fn remove_copies(&self) -> Result<(), DataDirError> {
+    pub fn remove_copies(&self) -> Result<(), DataDirError> {
         for entry in fs::read_dir(&self.path).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             if name.starts_with(CONVERTING) && entry.path() != self.converting(self.boot) {
@@ -351,32 +351,32 @@ impl DataDir {
     }
 
     /// The contents of `node.json`, for a copy of the directory.
-    pub(crate) fn identity(&self) -> &Identity {
+    pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
     /// The path of the directory.
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// The founding to which the node belongs, also if its store is lost.
-    pub(crate) fn founding(&self) -> Option<FoundingId> {
+    pub fn founding(&self) -> Option<FoundingId> {
         self.identity.founding
     }
 
     /// Notes the founding to which the node belongs.
-    pub(crate) fn set_founding(&mut self, founding: FoundingId) -> Result<(), DataDirError> {
+    pub fn set_founding(&mut self, founding: FoundingId) -> Result<(), DataDirError> {
         self.update(Identity { founding: Some(founding), ..self.identity.clone() })
     }
 
     /// Notes the present id of the store.
-    pub(crate) fn set_disk(&mut self, disk: u64) -> Result<(), DataDirError> {
+    pub fn set_disk(&mut self, disk: u64) -> Result<(), DataDirError> {
         self.update(Identity { disk, ..self.identity.clone() })
     }
 
     /// Keeps versions that would misread the data of `level` from opening the directory.
-    pub(crate) fn raise_format(&mut self, level: Level) -> Result<(), DataDirError> {
+    pub fn raise_format(&mut self, level: Level) -> Result<(), DataDirError> {
         let mut identity = self.identity.clone();
         identity.raise_format(level);
         self.update(identity)
@@ -392,14 +392,14 @@ impl DataDir {
     }
 
     /// The paths of the stores that were set aside; at most 16.
-    pub(crate) fn stores_aside(&self) -> Vec<String> {
+    pub fn stores_aside(&self) -> Vec<String> {
         let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
         let aside = entries.filter(|entry| is_store_name(&entry.file_name().to_string_lossy()));
         aside.take(16).map(|entry| entry.path().display().to_string()).collect()
     }
 
     /// The path of the store.
-    pub(crate) fn store(&self) -> PathBuf {
+    pub fn store(&self) -> PathBuf {
         self.path.join("store")
     }
 }
@@ -449,13 +449,13 @@ fn create(path: &Path) -> Result<(), DataDirError> {
 }
 
 /// Creates a folder unless it exists, and closes it to all but its owner.
-pub(crate) fn create_private(path: &Path) -> io::Result<()> {
+pub fn create_private(path: &Path) -> io::Result<()> {
     create_dir_durably(path).map(|()| restrict(path))
 }
 
 /// Closes a file or folder to all but its owner. A failure is only logged: some volumes belong to
 /// another user, or have no modes.
-pub(crate) fn restrict(path: &Path) {
+pub fn restrict(path: &Path) {
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dynkv_store::{Filler, FjallOptions, FjallStorage, Purpose, Space, Storage, StorageError};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::support::data_dir::{DataDir, DataDirError};
+use crate::folder::{DataDir, DataDirError};
 
 /// Why a store was not converted. The node can start as before.
 #[derive(Debug, thiserror::Error)]
@@ -70,7 +70,7 @@ pub fn convert_store(
 }
 
 /// The options for work on the store of a stopped node. They fit the least memory of a node.
-pub(crate) fn small_options() -> FjallOptions {
+pub fn small_options() -> FjallOptions {
     FjallOptions { memtable_bytes: 12 << 20, ..Default::default() }.with_cache(8 << 20)
 }
 

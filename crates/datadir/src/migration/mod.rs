@@ -24,7 +24,10 @@ use dynkv_proto::{BelowFloor, Features};
 use dynkv_ring::{Change, Entry, History, HistoryError};
 use dynkv_store::{Space, Storage};
 
-use crate::cluster::{HISTORY, LoadError, merge_piece, pieces};
+use crate::{
+    LoadError,
+    history::{HISTORY, merge_piece, pieces},
+};
 
 /// The issuer of the added entries. It is no member: the founder may have been removed, and nodes
 /// take no new entry of a removed one. [`dynkv_proto::FormerQuorums`] also needs it to differ.
@@ -33,14 +36,14 @@ const ISSUER: &str = "dynkv-migration";
 type Writes = Vec<(Space, Bytes, Option<Bytes>)>;
 
 /// What a store lacks, and the batch that adds it.
-pub(crate) struct Migration {
-    pub(crate) cause: BelowFloor,
-    pub(crate) writes: Writes,
+pub struct Migration {
+    pub cause: BelowFloor,
+    pub writes: Writes,
 }
 
 impl Migration {
     /// Only reads the store. `None` if it needs no migration.
-    pub(crate) fn of(storage: &dyn Storage) -> Result<Option<Migration>, LoadError> {
+    pub fn of(storage: &dyn Storage) -> Result<Option<Migration>, LoadError> {
         let unreadable = |reason| LoadError::History { reason };
         let pieces = pieces(storage)?;
         let mut history = History::new();

@@ -28,12 +28,9 @@ use dynkv_ring::{History, Membership, NodeId};
 use dynkv_store::{Space, StorageError};
 
 use crate::{
-    cluster::{
-        HISTORY,
-        disk::{ADMITTED, CAUGHT_UP, REFILLING},
-        merge_piece,
-    },
-    snapshots::file::Reader,
+    disk::{ADMITTED, CAUGHT_UP, REFILLING},
+    history::{HISTORY, merge_piece},
+    snapshot::file::Reader,
 };
 
 /// The bytes of an entry before its key: the space and two lengths.
@@ -324,7 +321,7 @@ mod tests {
     use proptest::{collection::vec, prelude::*};
 
     use super::*;
-    use crate::snapshots::file::Writer;
+    use crate::snapshot::file::Writer;
 
     /// The entries of a file, by the number of their space and their key.
     type Entries = BTreeMap<(u8, Bytes), Bytes>;

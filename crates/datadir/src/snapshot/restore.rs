@@ -13,10 +13,11 @@ use dynkv_store::{Filler, FjallOptions, FjallStorage, Space, StorageError, expla
 use thiserror::Error;
 
 use crate::{
-    cluster::{HISTORY, NODES, disk::AWAITS_HOSTS, merge_piece},
+    disk::AWAITS_HOSTS,
+    folder::{self, DataDirError},
+    history::{HISTORY, NODES, merge_piece},
     migration,
-    snapshots::file::Reader,
-    support::data_dir::{self, DataDirError},
+    snapshot::file::Reader,
 };
 
 /// The issuer of the revocations that a restore adds. It is no member, so that all nodes add the
@@ -211,7 +212,7 @@ fn restore(
         generation: None,
         enabled: Vec::new(),
     };
-    data_dir::restore(data_dir, &identity, |path| {
+    folder::restore(data_dir, &identity, |path| {
         let mut new = Filler::new(FjallStorage::open(path, &FjallOptions::default())?);
         let mut history = History::new();
         while let Some((space, key, value)) = reader.next().map_err(unreadable)? {

@@ -1,0 +1,14 @@
+#![doc = include_str!("../README.md")]
+#![allow(missing_docs)]
+
+pub mod conversion;
+pub mod disk;
+pub mod folder;
+pub mod history;
+mod load_error;
+pub mod migration;
+pub mod salvage;
+pub mod snapshot;
+pub mod torn;
+
+pub use self::load_error::LoadError;
