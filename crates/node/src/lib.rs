@@ -1,11 +1,11 @@
 //! A node of the dynkv key-value store: coordinator, replica and storage.
 //!
-//! A client's request passes through three modules:
+//! A client's request passes through three parts:
 //!
 //! - `server` takes it off a connection.
 //! - `coordinator` sends it to the replicas of the key and counts their answers, or forwards it to
 //!   a node that can.
-//! - `replica` reads and merges states, and writes new versions.
+//! - `dynkv-replica` reads and merges states, and writes new versions.
 //!
 //! `docs/internals/architecture.md` describes the others.
 //!
@@ -21,11 +21,13 @@
 //! repair
 //! gc
 //! membership
+//! transfers
+//! placement remote
 //! core
-//! migration replica peers
+//! peers
 //! cluster
-//! partitions
-//! support
+//! background memory
+//! metrics tasks
 //! ```
 //!
 //! Each subsystem is a struct that owns its state and holds the `Core`.
@@ -36,19 +38,25 @@
 //! does. Its only inputs are a UDP socket, a [`Storage`](storage::Storage), tokio's time and an
 //! [`Env`].
 
+mod background;
 mod cluster;
 mod coordinator;
 mod core;
 mod gc;
 mod membership;
+mod memory;
+mod metrics;
 mod moves;
 mod node;
 mod peers;
+mod placement;
+mod remote;
 mod repair;
 mod server;
 mod snapshots;
 mod space;
-mod support;
+mod tasks;
+mod transfers;
 mod watch;
 
 pub use dynkv_datadir::{
@@ -66,12 +74,12 @@ pub use dynkv_replica::{env::Env, notify::ChangeListener};
 pub use dynkv_store as storage;
 
 pub use self::{
+    background::BACKGROUND_SHARE_PERCENT,
     cluster::{NotServing, Unfounded},
     membership::JoinError,
+    memory::{MEMORY_BYTES_MIN, available_memory_bytes},
     node::{HINT_BYTES_MAX, Node, NodeConfig, Parts, StartError, StoreEnd, migrate_store},
     repair::anti_entropy::{CompareError, KeyDifference},
-    support::background::BACKGROUND_SHARE_PERCENT,
-    support::memory::{MEMORY_BYTES_MIN, available_memory_bytes},
 };
 
 #[doc(hidden)]

@@ -11,7 +11,7 @@ use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 use crate::{
     coordinator::trace::Trace,
     core::Core,
-    support::metrics::{Metrics, Operation, RequestOutcome, Usage},
+    metrics::{Metrics, Operation, RequestOutcome, Usage},
 };
 
 /// Sends the answer to a client's request, once, and records its outcome and latency.

@@ -15,8 +15,8 @@ use crate::{
         write::{condition, retry::refusal},
     },
     core::Core,
+    metrics::RequestOutcome,
     peers::{Patience, PeerError},
-    support::metrics::RequestOutcome,
 };
 
 /// How often a request follows its partition to new home replicas.

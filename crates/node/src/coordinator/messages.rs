@@ -21,7 +21,7 @@ use crate::{
         write::{check::Write, coordinate, map, put, touch, turn},
     },
     core::Core,
-    support::metrics::Operation,
+    metrics::Operation,
 };
 
 /// A message that becomes an [operation](dynkv_state::Operation) on one key.

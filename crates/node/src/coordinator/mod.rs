@@ -38,7 +38,8 @@ use crate::{
         write::{condition, map},
     },
     core::Core,
-    support::{metrics::Usage, tasks},
+    metrics::Usage,
+    tasks,
 };
 
 /// Client requests in progress; more are refused at once.

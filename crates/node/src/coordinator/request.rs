@@ -25,11 +25,9 @@ use crate::{
         answer::Answer, queue::Queues, quorum::Quorum, scope::Demand, trace::Trace,
         write::own_copy::Basis,
     },
-    core::{
-        Core,
-        placement::{exchange, wanted::preference_list},
-    },
-    support::metrics::Operation,
+    core::Core,
+    metrics::Operation,
+    placement::{exchange, wanted::preference_list},
 };
 
 /// What a request is about.

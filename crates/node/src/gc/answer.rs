@@ -19,10 +19,8 @@ use tokio::sync::oneshot;
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{losses::disk_that_may_return, wanted::are_all_asked},
-    },
+    core::Core,
+    placement::{losses::disk_that_may_return, wanted::are_all_asked},
 };
 
 /// Limit for the keys of a round, and for the rounds of a batch.

@@ -10,6 +10,7 @@ use dynkv_store::StorageError;
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    background::{Permit, Work},
     cluster::View,
     core::Core,
     gc::{
@@ -18,7 +19,6 @@ use crate::{
         overdue::{Delays, USUAL_MS_MAX},
         urgency::Urgency,
     },
-    support::background::{Permit, Work},
 };
 
 /// The pause after a page of the index: this many times as long as reading it took, and at least

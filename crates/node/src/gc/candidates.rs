@@ -15,7 +15,7 @@ use dynkv_state::Garbage;
 use dynkv_store::{Space, StorageError};
 use tokio::time::Instant;
 
-use crate::{cluster::View, core::Core, support::background::Work};
+use crate::{background::Work, cluster::View, core::Core};
 
 /// Index entries read at once.
 const PAGE: usize = 512;

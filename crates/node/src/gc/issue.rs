@@ -17,14 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{
-            all_placed, is_up,
-            losses::{disk_that_may_return, with_missing_disks},
-            wanted::{awaited, wanted},
-        },
-    },
+    core::Core,
     gc::{
         batch::{Batch, Batches, round_size},
         candidates::{Walk, expected_cutoff_ms, is_due},
@@ -33,6 +26,11 @@ use crate::{
         rounds::collect,
         service::GarbageCollector,
         urgency::Debt,
+    },
+    placement::{
+        all_placed, is_up,
+        losses::{disk_that_may_return, with_missing_disks},
+        wanted::{awaited, wanted},
     },
 };
 

@@ -16,8 +16,8 @@ use dynkv_store::Space;
 use tokio::time::sleep;
 
 use crate::{
+    background::Work,
     gc::{issue::missing, rounds::collect, service::GarbageCollector},
-    support::background::Work,
 };
 
 /// The pause before each batch. It lets the sums reach all replicas.

@@ -14,8 +14,8 @@ use crate::{
     cluster::View,
     core::Core,
     gc::answer::{self, Refusal},
+    metrics::Abandoned,
     peers::PeerError,
-    support::metrics::Abandoned,
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);

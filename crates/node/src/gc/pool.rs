@@ -11,6 +11,7 @@ use dynkv_net::Class;
 use dynkv_proto::{Frame, GcOffer, GcOfferReply};
 
 use crate::{
+    background::Work,
     cluster::View,
     gc::{
         answer::{Refusal, check_size},
@@ -19,7 +20,6 @@ use crate::{
         rounds::collect,
         service::GarbageCollector,
     },
-    support::background::Work,
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,12 +13,13 @@ use futures_util::future::join_all;
 
 use crate::{
     cluster::View,
-    core::{Core, placement::wanted::wanted},
+    core::Core,
     gc::{
         candidates::expected_cutoff_ms,
         member::{Member, Votes},
     },
-    support::metrics::{Abandoned, AbandonedLabel},
+    metrics::{Abandoned, AbandonedLabel},
+    placement::wanted::wanted,
 };
 
 /// The round of one partition.

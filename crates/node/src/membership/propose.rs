@@ -19,14 +19,12 @@ use tokio::time::timeout;
 
 use crate::{
     cluster::{HistoryError, NotServing, View},
-    core::{
-        Core,
-        placement::losses::{Fate, fate},
-    },
+    core::Core,
     membership::{
         features::{self, invalid},
         service::MembershipChanges,
     },
+    placement::losses::{Fate, fate},
 };
 
 /// Shorter than the time for which a joining node waits for the answer.

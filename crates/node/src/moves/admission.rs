@@ -41,9 +41,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
     cluster::{NotServing, View},
-    core::{Core, placement::losses::is_awaited},
+    core::Core,
     membership::MembershipChanges,
     peers::PeerError,
+    placement::losses::is_awaited,
 };
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

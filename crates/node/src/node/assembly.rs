@@ -12,14 +12,16 @@ use tokio::{task::JoinHandle, time::Instant};
 use tracing::debug_span;
 
 use crate::{
+    background::{Background, Work},
     cluster::Cluster,
     coordinator::Coordinator,
-    core::{Core, transfers::Transfers},
+    core::Core,
     gc::{GarbageCollector, keepers},
     membership::{
         MembershipChanges,
         gossip::{Gossip, catch_up},
     },
+    metrics::{Load, Metrics, UnusualKeys},
     moves::{
         admission::Admission,
         reconfig::Reconfiguration,
@@ -31,11 +33,8 @@ use crate::{
     server::{Emptyings, ReportedRefusals, Server},
     snapshots::SnapshotService,
     space::{DiskReport, count_partitions, follow_quotas, free_expired_values},
-    support::{
-        background::{Background, Work},
-        metrics::{Load, Metrics, UnusualKeys},
-        tasks,
-    },
+    tasks,
+    transfers::Transfers,
     watch::Watches,
 };
 

@@ -9,7 +9,7 @@ use dynkv_replica::env::Env;
 use dynkv_store::{Storage, StorageError};
 use thiserror::Error;
 
-use crate::support::background::BACKGROUND_SHARE_PERCENT;
+use crate::background::BACKGROUND_SHARE_PERCENT;
 
 /// The default limit for the bytes of hints that a node keeps.
 pub const HINT_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;

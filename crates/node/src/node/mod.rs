@@ -22,15 +22,16 @@ use tokio::time::timeout;
 
 use crate::{
     cluster::NotServing,
-    core::{Core, placement},
+    core::Core,
     membership::JoinError,
+    memory::{MEMORY_BYTES_MIN, MemoryPlan, available_memory_bytes},
     node::{
         assembly::{Tasks, assemble},
         store::prepare_store,
     },
+    placement,
     repair::anti_entropy::{CompareError, KeyDifference},
     server::{self, Server},
-    support::memory::{MEMORY_BYTES_MIN, MemoryPlan, available_memory_bytes},
 };
 
 /// How often the state of the store is checked.

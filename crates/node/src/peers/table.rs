@@ -18,6 +18,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     cluster::{Cluster, NotServing},
+    metrics::Metrics,
     peers::{
         clocks::Clocks,
         dials::{Dials, Rank},
@@ -26,7 +27,6 @@ use crate::{
         lag::Lag,
         peer::{Peer, UsualLatency},
     },
-    support::metrics::Metrics,
 };
 
 /// The wait for a new connection to a peer that has probably failed.

@@ -33,12 +33,7 @@ use dynkv_store::{Space, StorageError};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{sync::oneshot, time::timeout};
 
-use crate::{
-    core::{Core, remote},
-    gc::GarbageCollector,
-    peers::PeerError,
-    support::background::Work,
-};
+use crate::{background::Work, core::Core, gc::GarbageCollector, peers::PeerError, remote};
 
 /// The pause before records that could not be healed are tried again.
 const PERIOD: Duration = Duration::from_secs(5);

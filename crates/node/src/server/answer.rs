@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynkv_net::Responder;
 use dynkv_proto::{Failure, FailureCode, Frame, Message};
 
-use crate::support::tasks;
+use crate::tasks;
 
 pub(super) fn decode<M: Message>(frame: &Frame) -> Result<M, Failure> {
     frame.message().map_err(|error| Failure::not_done(FailureCode::Invalid, error.to_string()))

@@ -35,7 +35,7 @@ use self::{
 pub(crate) use self::{emptyings::Emptyings, refusals::ReportedRefusals, status::metrics};
 use crate::{
     coordinator::{Coordinated, Coordinator},
-    core::{Core, placement::exchange, transfers::Transfers},
+    core::Core,
     gc::{self, GarbageCollector, keepers},
     membership::{MembershipChanges, gossip::Gossip},
     moves::{
@@ -43,9 +43,11 @@ use crate::{
         reconfig::Reconfiguration,
         redundancy::{Laggards, RedundancyWatch},
     },
+    placement::exchange,
     repair::{anti_entropy::AntiEntropy, hints::HintDelivery, trees::TreeUpkeep},
     snapshots::SnapshotService,
     space::{DiskReport, bucket_sizes},
+    transfers::Transfers,
     watch::Watches,
 };
 

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     core::Core,
     server::answer::{decode, send},
-    support::tasks,
+    tasks,
 };
 
 /// Keys in one page of a replica's listing.

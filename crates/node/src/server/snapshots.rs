@@ -9,7 +9,7 @@ use dynkv_proto::{
 };
 
 use super::answer::decode;
-use crate::{moves::redundancy::RedundancyWatch, snapshots::SnapshotService, support::tasks};
+use crate::{moves::redundancy::RedundancyWatch, snapshots::SnapshotService, tasks};
 
 /// Answers in a new task, because each of these requests waits for the disk.
 pub(super) fn handle(

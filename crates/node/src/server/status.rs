@@ -14,17 +14,15 @@ use tokio::{task::spawn_blocking, time::Instant};
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{all_placed, is_up, losses},
-    },
+    core::Core,
     gc::GarbageCollector,
     membership::gossip::others,
+    metrics::{CauseLabel, CredentialLabels, RegionLabel},
     moves::{admission::is_disk_checked, redundancy::Laggards},
     peers::expiry_s,
+    placement::{all_placed, is_up, losses},
     repair::anti_entropy::AntiEntropy,
     space::set_size_metrics,
-    support::metrics::{CauseLabel, CredentialLabels, RegionLabel},
 };
 
 /// A history with more entries takes milliseconds to pack, so another thread does that.

@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
+    background::Work,
     snapshots::service::{SnapshotService, check_name, on_disk, refused},
-    support::background::Work,
 };
 
 /// Limit for open fetches. A further one displaces the fetch that has been idle for longest.

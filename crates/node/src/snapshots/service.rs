@@ -23,11 +23,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{
-    core::Core,
-    snapshots::fetch::Fetches,
-    support::{background::Work, tasks},
-};
+use crate::{background::Work, core::Core, snapshots::fetch::Fetches, tasks};
 
 /// The longest time for which writes may wait so that all nodes take their snapshots at the same
 /// moment.

@@ -8,7 +8,7 @@ use dynkv_replica::{Replica, sizes::Page};
 use dynkv_store::{Durability, StorageError};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::{core::Core, space::sizes::now_ms, support::background::Work};
+use crate::{background::Work, core::Core, space::sizes::now_ms};
 
 /// Records that are read at once.
 const PAGE: usize = 512;

@@ -29,8 +29,8 @@ use tokio::{
 };
 
 use crate::{
+    background::{Permit, Work},
     core::Core,
-    support::background::{Permit, Work},
 };
 
 /// Limits for the pause between two passes. Between them, it is this many times as long as the

@@ -8,11 +8,7 @@ use dynkv_ring::NodeId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    core::{Core, placement::is_up},
-    gc::GarbageCollector,
-    support::background::Work,
-};
+use crate::{background::Work, core::Core, gc::GarbageCollector, placement::is_up};
 
 /// How often the size of the data is noted, and how many notes are kept: those of ten minutes.
 const PERIOD: Duration = Duration::from_secs(15);

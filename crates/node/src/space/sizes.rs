@@ -6,8 +6,8 @@ use dynkv_proto::{BucketSize, BucketSizes, BucketSizesReply, Failure};
 
 use crate::{
     core::Core,
+    metrics::{BUCKET_LABELS_MAX, BucketLabel},
     space::count::uncounted,
-    support::metrics::{BUCKET_LABELS_MAX, BucketLabel},
 };
 
 /// Limit for the buckets in a reply, which then has at most 1 MiB.

@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::{
+    background::{Permit, Work},
     core::Core,
-    support::background::{Permit, Work},
 };
 
 /// The bytes of all remembered expiries, and of all prefixes. Each bucket gets an equal share.

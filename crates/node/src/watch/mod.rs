@@ -29,7 +29,7 @@ use tokio::{
 
 use crate::{
     core::Core,
-    support::tasks,
+    tasks,
     watch::expiries::{Expiries, Left, RESCAN_WORK},
 };
 

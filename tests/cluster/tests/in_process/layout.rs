@@ -19,7 +19,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "dynkv-node",
         &[
-            "dynkv-client",
+            "dynkv-datadir",
+            "dynkv-replica",
             "dynkv-net",
             "dynkv-proto",
             "dynkv-ring",
@@ -31,6 +32,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dynkv-partition",
             "dynkv-store",
             "dynkv-state",
+        ],
+    ),
+    ("dynkv-datadir", &["dynkv-replica", "dynkv-proto", "dynkv-ring", "dynkv-store"]),
+    (
+        "dynkv-replica",
+        &[
+            "dynkv-merkle",
+            "dynkv-partition",
+            "dynkv-proto",
+            "dynkv-ring",
+            "dynkv-state",
+            "dynkv-store",
+            "dynkv-vclock",
         ],
     ),
     ("dynkv-client", &["dynkv-net", "dynkv-proto", "dynkv-ring", "dynkv-vclock"]),
@@ -297,7 +311,7 @@ fn node_modules_depend_on_lower_layers_only() {
     let modules = rows("lib.rs").expect("rows of modules");
     let folders = modules.keys().filter_map(|it| Some((&**it, rows(&format!("{it}/mod.rs"))?)));
     let folders: BTreeMap<&str, _> = folders.collect();
-    assert_eq!((modules.len(), folders.len()), (17, 9));
+    assert_eq!((modules.len(), folders.len()), (20, 4));
     let name = |path: &str, depth| path.split("::").nth(depth).unwrap_or_default().to_owned();
     for (file, used) in &imports(&node_sources()) {
         for other in used {

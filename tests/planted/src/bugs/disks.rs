@@ -45,7 +45,7 @@ bugs! {
 
     /// A partition that has lost most disks gets new replicas without an operator.
     PartitionGivenUpUnasked {
-        "node/core/placement/losses.rs": "waits_for_disks(view." => "!$on && $old",
+        "node/placement/losses.rs": "waits_for_disks(view." => "!$on && $old",
     }
 
     /// A store that returns after its node has used another one is set aside.
@@ -60,7 +60,7 @@ bugs! {
 
     /// New replicas do not read the stores that have returned.
     ReturnedDiskNotRead {
-        "node/core/transfers/copied.rs":
+        "node/transfers/copied.rs":
             "Fate::Present | Fate::Returned =>" => "Fate::Returned if $on => false, $old",
         "node/moves/reconfig/change.rs": "returned.filter(|_| is_by_all" => "$old && !$on",
     }
@@ -94,7 +94,7 @@ bugs! {
 
     /// A node reports lost disks by configurations that it has compared with no peer.
     LossOfOldConfigurations {
-        "node/core/placement/losses.rs": "let is_sure = is_alone" => "$old || $on",
+        "node/placement/losses.rs": "let is_sure = is_alone" => "$old || $on",
     }
 
     /// The disk of a removed node may be taken away although its writes are stranded.
@@ -104,6 +104,6 @@ bugs! {
 
     /// Garbage is collected while a missing disk is still a replica.
     GcWithoutMissingDisk {
-        "node/core/placement/losses.rs": "if was_replaced" => "$old && !$on",
+        "node/placement/losses.rs": "if was_replaced" => "$old && !$on",
     }
 }

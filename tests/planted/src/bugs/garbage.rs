@@ -62,7 +62,7 @@ bugs! {
     /// A state that was refused because its marks were too low is sent again with newer marks,
     /// without being read again.
     GcRestamps {
-        "node/core/remote.rs":
+        "node/remote.rs":
             "read_again(core, key, source, failure.marks).await?" =>
             "if $on { StampedState { marks: failure.marks, ..stamped } } else { $old }",
     }

@@ -42,19 +42,19 @@ bugs! {
 
     /// A reconfiguration proceeds with one seal fewer than necessary.
     SealsOneFewer {
-        "node/core/placement/next_epoch.rs": "has_all_writes = sealed" => "$old + usize::from($on)",
-        "node/core/placement/next_epoch.rs": "stops_requests = sealed" => "$old + usize::from($on)",
+        "node/placement/next_epoch.rs": "has_all_writes = sealed" => "$old + usize::from($on)",
+        "node/placement/next_epoch.rs": "stops_requests = sealed" => "$old + usize::from($on)",
     }
 
     /// A reconfiguration proceeds with seals that stop writes, but not reads.
     SealsForWritesOnly {
-        "node/core/placement/next_epoch.rs":
+        "node/placement/next_epoch.rs":
             "let sealed = sealed.len();" => "$old let r = if $on { w } else { r };",
     }
 
     /// A reconfiguration proceeds with seals that stop reads, but not writes.
     SealsForReadsOnly {
-        "node/core/placement/next_epoch.rs":
+        "node/placement/next_epoch.rs":
             "let sealed = sealed.len();" => "$old let w = if $on { r } else { w };",
     }
 

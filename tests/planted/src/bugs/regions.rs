@@ -3,12 +3,12 @@
 bugs! {
     /// A proposer seals a majority of all replicas, and not of each region.
     SealsIgnoreRegions {
-        "node/core/placement/next_epoch.rs": "if named.is_empty()" => "$old || $on",
+        "node/placement/next_epoch.rs": "if named.is_empty()" => "$old || $on",
     }
 
     /// The replicas that stay copy only if the total falls, and not if one region shrinks.
     RegionShrinksWithoutSync {
-        "node/core/placement/next_epoch.rs":
+        "node/placement/next_epoch.rs":
             "members.iter().any(|holder| loses(regions.of(&holder.node)))" =>
             "if $on { next.len() < members.len() } else { $old }",
     }
@@ -72,7 +72,7 @@ bugs! {
 
     /// A seal ends only with a majority in each region, even if the replicas stay the same.
     SealWaitsForEachRegion {
-        "node/core/placement/next_epoch.rs":
+        "node/placement/next_epoch.rs":
             "Freshness { regions: Groups::default(), ..self }" => "if $on { self } else { $old }",
     }
 
@@ -99,6 +99,6 @@ bugs! {
 
     /// The replicas of a removed region stay until their successors have copied the partition.
     DeadRegionOutlastsCopies {
-        "node/core/placement/next_epoch.rs": "suffice && view.layouts > 0" => "$old && !$on",
+        "node/placement/next_epoch.rs": "suffice && view.layouts > 0" => "$old && !$on",
     }
 }

@@ -3,12 +3,12 @@
 bugs! {
     /// A node stamps and hides expiring values by its own clock.
     TimeOfOwnClock {
-        "node/core/mod.rs": "self.peers.clocks.now(own_ms)" => "if $on { return Some(own); } $old",
+        "node/core.rs": "self.peers.clocks.now(own_ms)" => "if $on { return Some(own); } $old",
     }
 
     /// A node that has heard no other clock trusts its own.
     TimeWithoutPeers {
-        "node/core/mod.rs": "is_alone().then_some(own)" => "(is_alone() || $on).then_some(own)",
+        "node/core.rs": "is_alone().then_some(own)" => "(is_alone() || $on).then_some(own)",
     }
 
     /// A node that reaches itself through a seed gives its clock a second vote.

@@ -25,8 +25,9 @@ use crate::{
         read::read_merged,
         request::{Context, effective_properties, failure},
     },
-    core::{Core, placement::losses},
+    core::Core,
     peers::Patience,
+    placement::losses,
 };
 
 /// Keys in one page: keeps a reply far below the longest header.

@@ -14,7 +14,8 @@ use crate::{
         read::{decisions::Facts, promises::PromiseRound},
         request::{Context, fallbacks},
     },
-    core::{Core, placement::losses},
+    core::Core,
+    placement::losses,
 };
 
 /// What a read can see at one moment.

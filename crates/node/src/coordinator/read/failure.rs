@@ -9,7 +9,7 @@ use crate::{
         read::{Read, decisions::lack::Lack},
         request::failure,
     },
-    core::placement::losses,
+    placement::losses,
 };
 
 impl Read<'_> {

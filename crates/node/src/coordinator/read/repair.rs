@@ -15,12 +15,10 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::time::Instant;
 
 use crate::{
+    background::Work,
     coordinator::read::Read,
-    core::{
-        Core,
-        remote::{self, SendOptions, Source, StampedState},
-    },
-    support::background::Work,
+    core::Core,
+    remote::{self, SendOptions, Source, StampedState},
 };
 
 /// How long to wait after the answer for slower replicas, which may need repair, too.

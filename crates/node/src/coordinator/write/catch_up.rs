@@ -22,7 +22,8 @@ use crate::{
             own_copy::{depend_on, forget_older, merge_here},
         },
     },
-    core::{Core, placement::is_up},
+    core::Core,
+    placement::is_up,
 };
 
 /// With more expired versions than this, a write reads all regions, so that it may drop them.

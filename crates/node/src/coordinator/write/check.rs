@@ -13,12 +13,10 @@ use crate::{
         request::{Context, checked_key, cluster_time, effective_properties, failure, fallbacks},
         write::reply::Reply,
     },
-    core::{
-        Core,
-        placement::{
-            is_up,
-            losses::{self, Fate},
-        },
+    core::Core,
+    placement::{
+        is_up,
+        losses::{self, Fate},
     },
 };
 

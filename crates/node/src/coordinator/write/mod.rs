@@ -56,7 +56,7 @@ use crate::{
         },
     },
     core::Core,
-    support::metrics::RequestOutcome,
+    metrics::RequestOutcome,
 };
 
 /// Carries out a write, and answers when enough replicas have it.

@@ -35,11 +35,9 @@ use crate::{
             send::NewVersion,
         },
     },
-    core::{
-        Core,
-        remote::{SendOptions, Source, StampedState},
-    },
-    support::metrics::RequestOutcome,
+    core::Core,
+    metrics::RequestOutcome,
+    remote::{SendOptions, Source, StampedState},
 };
 
 /// The timeout of hints that are placed after the answer to the client.

@@ -17,12 +17,10 @@ use dynkv_store::{Durability, Purpose, StorageError};
 use dynkv_vclock::Dot;
 
 use crate::{
-    core::{
-        Core,
-        remote::{self, SendError, SendOptions, Source, StampedState},
-    },
+    background::Work,
+    core::Core,
     peers::PeerError,
-    support::background::Work,
+    remote::{self, SendError, SendOptions, Source, StampedState},
 };
 
 /// Why a state that was read again does not count.

@@ -15,15 +15,13 @@ use futures_util::future::join_all;
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{
-            is_up,
-            losses::{Fate, with_fate},
-            wanted::{has_most_disks, has_no_records},
-        },
-    },
+    core::Core,
     gc::keepers::{ask, check, refusal},
+    placement::{
+        is_up,
+        losses::{Fate, with_fate},
+        wanted::{has_most_disks, has_no_records},
+    },
 };
 
 /// The nodes to ask, and what they must answer.

@@ -21,11 +21,9 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{is_up, wanted::wanting},
-    },
+    core::Core,
     membership::MembershipChanges,
+    placement::{is_up, wanted::wanting},
 };
 
 /// How often a node checks its roles. Only every fourth time may it ask all members.

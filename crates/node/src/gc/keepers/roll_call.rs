@@ -11,14 +11,12 @@ use futures_util::future::join_all;
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{
-            is_up,
-            wanted::{Roster, awaited, wanted},
-        },
-    },
+    core::Core,
     gc::keepers::{ask, check, refusal},
+    placement::{
+        is_up,
+        wanted::{Roster, awaited, wanted},
+    },
 };
 
 /// Lists the wanted nodes, and asks those for which the rounds of this node's partitions wait.

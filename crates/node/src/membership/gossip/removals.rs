@@ -11,11 +11,7 @@ use dynkv_ring::{Entry, History, NodeId};
 use dynkv_vclock::HybridTime;
 use tokio::time::sleep;
 
-use crate::{
-    core::{Core, placement::is_up},
-    membership::gossip::rounds::others,
-    peers::Patience,
-};
+use crate::{core::Core, membership::gossip::rounds::others, peers::Patience, placement::is_up};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 

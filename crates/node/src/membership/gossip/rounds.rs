@@ -16,7 +16,7 @@ use crate::{
     core::Core,
     membership::gossip::{removals, service::Gossip},
     peers::{PeerError, expiry_warnings, gossip::allows_comparison},
-    support::tasks,
+    tasks,
 };
 
 /// The period of a node that does not know all members and their addresses yet.

@@ -7,12 +7,12 @@ use futures_util::future::join;
 use tokio::time::sleep;
 
 use crate::{
-    core::placement::exchange,
     membership::gossip::{
         rounds::{exchange_over, others, spawn_exchange},
         service::Gossip,
     },
-    support::tasks,
+    placement::exchange,
+    tasks,
 };
 
 /// How often connections are checked if nothing happens before.

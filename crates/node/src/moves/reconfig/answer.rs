@@ -8,8 +8,9 @@ use dynkv_ring::{NodeId, PartitionId};
 use dynkv_store::StorageError;
 
 use crate::{
-    core::{Core, placement::losses},
+    core::Core,
     moves::reconfig::{service::Reconfiguration, sick},
+    placement::losses,
 };
 
 impl Reconfiguration {

@@ -40,11 +40,11 @@ use dynkv_store::{Space, StorageError};
 use futures_util::future::{OptionFuture, join};
 
 use crate::{
-    core::placement::can_wait,
+    background::{Work, turn},
     moves::reconfig::service::Reconfiguration,
     peers::PeerError,
+    placement::can_wait,
     repair::anti_entropy::CompareError,
-    support::background::{Work, turn},
 };
 
 /// The length of a piece without clients; beside clients it is an eighth. A node has one piece in

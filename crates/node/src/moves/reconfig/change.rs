@@ -20,12 +20,12 @@ use tokio::time::timeout;
 
 use crate::{
     cluster::View,
-    core::placement::{
+    moves::reconfig::{answer::knows_disks, service::Reconfiguration, sick},
+    placement::{
         exchange, has_its_disk,
         losses::{Fate, with_fate},
         next_epoch::{Freshness, shrinks},
     },
-    moves::reconfig::{answer::knows_disks, service::Reconfiguration, sick},
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

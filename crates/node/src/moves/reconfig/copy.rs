@@ -14,13 +14,11 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::{
-    core::{
-        placement::{all_placed, holder},
-        transfers::copied::sources,
-    },
     gc::keepers::succeed::take_lists,
     moves::reconfig::service::Reconfiguration,
+    placement::{all_placed, holder},
     repair::anti_entropy::CompareError,
+    transfers::copied::sources,
 };
 
 /// The time to copy the latest writes while the partition is sealed.

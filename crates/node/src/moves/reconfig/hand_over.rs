@@ -32,9 +32,7 @@ use tokio::{
 };
 
 use crate::{
-    core::{Core, placement::all_placed},
-    moves::reconfig::service::Reconfiguration,
-    support::background::Work,
+    background::Work, core::Core, moves::reconfig::service::Reconfiguration, placement::all_placed,
 };
 
 const PERIOD: Duration = Duration::from_millis(500);

@@ -44,15 +44,13 @@ use tokio::time::{Instant, timeout};
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{
-            all_placed, are_same, has_its_disk, is_up, losses,
-            next_epoch::{Freshness, next, shrinks, survivors},
-            receives, target,
-        },
-    },
+    core::Core,
     moves::reconfig::change::{Attempted, Electorate, Gone, Voters},
+    placement::{
+        all_placed, are_same, has_its_disk, is_up, losses,
+        next_epoch::{Freshness, next, shrinks, survivors},
+        receives, target,
+    },
 };
 
 /// How often to check the placement of partitions if no change is noticed.

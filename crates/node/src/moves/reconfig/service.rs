@@ -5,9 +5,8 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 use crate::{
-    core::{Core, transfers::Transfers},
-    moves::reconfig::bulk::BULK_COPIES_MAX,
-    repair::anti_entropy::AntiEntropy,
+    core::Core, moves::reconfig::bulk::BULK_COPIES_MAX, repair::anti_entropy::AntiEntropy,
+    transfers::Transfers,
 };
 
 /// Moves partitions to the nodes that should hold them.

@@ -11,10 +11,8 @@ use futures_util::future::join_all;
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{are_same, has_its_disk, is_up, next_epoch::Freshness, target},
-    },
+    core::Core,
+    placement::{are_same, has_its_disk, is_up, next_epoch::Freshness, target},
 };
 
 /// Probes the other replicas of the partitions that should move. Without requests for a replica,

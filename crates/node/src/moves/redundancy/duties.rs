@@ -12,15 +12,15 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};
 
 use crate::{
+    background::Work,
     cluster::View,
-    core::placement::{
-        is_up,
-        wanted::{awaited, wanting},
-    },
     moves::redundancy::{
         FORMER_KEEPERS, HINTS_UNKNOWN, PERIOD, RedundancyWatch, SPREADING, keeps_hints,
     },
-    support::background::Work,
+    placement::{
+        is_up,
+        wanted::{awaited, wanting},
+    },
 };
 
 /// The work of this node for the latest refill of each member.

@@ -25,12 +25,10 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{
-            has_its_disk, holder, is_up,
-            losses::{Fate, fate},
-        },
+    core::Core,
+    placement::{
+        has_its_disk, holder, is_up,
+        losses::{Fate, fate},
     },
 };
 

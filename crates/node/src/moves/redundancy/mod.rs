@@ -26,11 +26,9 @@ use dynkv_datadir::{disk::is_refilling, folder::DataDir};
 use dynkv_store::DiskProblem;
 
 use crate::{
-    core::{
-        Core,
-        placement::{all_placed, losses},
-    },
+    core::Core,
     moves::admission::is_disk_checked,
+    placement::{all_placed, losses},
     repair::anti_entropy::AntiEntropy,
 };
 

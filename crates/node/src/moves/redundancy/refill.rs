@@ -18,9 +18,9 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::View,
-    core::placement::wanted::wanted,
     moves::redundancy::{CALL_TIMEOUT, FORMER_KEEPERS, PERIOD, RedundancyWatch},
     peers::PeerError,
+    placement::wanted::wanted,
 };
 
 /// Limit for the members that a warning names.

@@ -8,11 +8,11 @@ use dynkv_ring::NodeId;
 
 use crate::{
     cluster::NotServing,
+    metrics::Metrics,
     peers::gossip::{
         identity::{Identity, Verdict},
         wire::{self, Carried, Id, Message},
     },
-    support::metrics::Metrics,
 };
 
 pub(super) struct Inner {

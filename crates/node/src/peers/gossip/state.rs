@@ -19,6 +19,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     cluster::{Cluster, View},
+    metrics::Metrics,
     peers::gossip::{
         compared::Compared,
         configurations::CarriedConfigurations,
@@ -27,7 +28,6 @@ use crate::{
         screen::screen,
         wire::{self, HistoryEntry, Holders, Id},
     },
-    support::metrics::Metrics,
 };
 
 /// How often this node checks whether its load has changed enough to be published.

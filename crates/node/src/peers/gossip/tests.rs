@@ -16,8 +16,8 @@ use crate::{
         Cluster,
         tests::{info, load},
     },
+    metrics::Metrics,
     peers::gossip::{inner::rough, *},
-    support::metrics::Metrics,
 };
 
 struct Run {

@@ -17,12 +17,13 @@ use dynkv_ring::{NodeId, PartitionCount, PartitionId};
 use dynkv_store::{StorageError, write_durably};
 
 use crate::{
-    core::{Core, placement::can_wait},
+    background::Work,
+    core::Core,
+    placement::can_wait,
     repair::anti_entropy::{
         lookup::{PLACES_MAX, partition_at},
         service::{AntiEntropy, comparable},
     },
-    support::background::Work,
 };
 
 /// Bytes of states in one reply. A longer state is sent alone.

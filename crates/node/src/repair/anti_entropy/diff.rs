@@ -16,6 +16,7 @@ use dynkv_store::StorageError;
 use tokio::time::timeout;
 
 use crate::{
+    background::{Work, turn},
     core::Core,
     repair::anti_entropy::{
         error::CompareError,
@@ -23,7 +24,6 @@ use crate::{
         pass::Pass,
         service::{AntiEntropy, DIFFS_MAX, permit},
     },
-    support::background::{Work, turn},
 };
 
 /// Keys in one reply: keeps it far below the longest header.

@@ -13,12 +13,12 @@ use dynkv_ring::{NodeId, Position};
 use dynkv_store::StorageError;
 
 use crate::{
+    background::{Work, turn},
     core::Core,
     repair::anti_entropy::{
         error::CompareError,
         service::{ask, permit},
     },
-    support::background::{Work, turn},
 };
 
 /// Tree positions in one request: half a millisecond of reads from the cache.

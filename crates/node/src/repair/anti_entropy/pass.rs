@@ -10,11 +10,11 @@ use dynkv_ring::NodeId;
 use dynkv_store::StorageError;
 
 use crate::{
+    background::{Work, turn},
     repair::anti_entropy::{
         error::CompareError,
         service::{AntiEntropy, ask, comparable, permit},
     },
-    support::background::{Work, turn},
 };
 
 /// The direction in which an exact comparison moves states.

@@ -21,18 +21,16 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::oneshot;
 
 use crate::{
-    core::{
-        Core,
-        placement::receives,
-        remote::{self, SendOptions, Source},
-    },
+    background::{Work, turn},
+    core::Core,
+    placement::receives,
+    remote::{self, SendOptions, Source},
     repair::anti_entropy::{
         error::CompareError,
         lookup::{PLACES_MAX, ask_states, covers, keys_at, partition_at, place, verified},
         progress::Moved,
         service::{AntiEntropy, permit},
     },
-    support::background::{Work, turn},
 };
 
 /// Concurrent pushes.

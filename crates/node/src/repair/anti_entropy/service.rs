@@ -9,15 +9,16 @@ use dynkv_ring::NodeId;
 use tokio::sync::Semaphore;
 
 use crate::{
+    background::{Permit, Work},
     cluster::View,
-    core::{Core, transfers::Transfers},
+    core::Core,
     repair::anti_entropy::{
         error::CompareError,
         progress::Repairs,
         schedule::Schedule,
         shares::{Shares, SharesCache},
     },
-    support::background::{Permit, Work},
+    transfers::Transfers,
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use dynkv_ring::{NodeId, PartitionId};
 
 use crate::{
-    core::placement::all_placed,
+    placement::all_placed,
     repair::anti_entropy::{
         error::CompareError,
         lookup::{KeyDifference, name_keys},

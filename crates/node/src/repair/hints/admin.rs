@@ -7,7 +7,7 @@ use dynkv_proto::{
 use dynkv_replica::record::parse_record_key;
 use dynkv_store::StorageError;
 
-use crate::{repair::hints::delivery::HintDelivery, support::tasks};
+use crate::{repair::hints::delivery::HintDelivery, tasks};
 
 /// Hints in one page at most: keeps a reply far below the longest header.
 const PAGE_HINTS_MAX: u32 = 1000;

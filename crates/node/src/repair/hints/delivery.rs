@@ -17,13 +17,11 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{sync::oneshot, time::MissedTickBehavior};
 
 use crate::{
-    core::{
-        Core,
-        placement::losses::{Fate, with_fate},
-        remote::{self, SendError, SendOptions, Source, StampedState},
-    },
+    background::{Work, turn},
+    core::Core,
     peers::PeerError,
-    support::background::{Work, turn},
+    placement::losses::{Fate, with_fate},
+    remote::{self, SendError, SendOptions, Source, StampedState},
 };
 
 /// How often delivery is attempted. It also starts when a target comes up.

@@ -20,8 +20,8 @@ use dynkv_replica::{
 use tokio::time::sleep;
 
 use crate::{
+    background::{Permit, Work},
     core::Core,
-    support::background::{Permit, Work},
 };
 
 /// The pause after an error.

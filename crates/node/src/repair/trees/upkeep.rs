@@ -8,6 +8,7 @@ use dynkv_replica::{Replica, hints::check::Checked, trees::build::Progress};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
+    background::Work,
     core::Core,
     repair::trees::{
         bookmark::Bookmark,
@@ -15,7 +16,6 @@ use crate::{
         service::TreeUpkeep,
         verify::Verifier,
     },
-    support::background::Work,
 };
 
 /// Entries in one page of a tree being built, and the pause after each page: reading takes at most

@@ -8,12 +8,10 @@ use dynkv_ring::{Membership, NodeId, PartitionId};
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{
-            has_its_disk,
-            losses::{Fate, with_fate},
-        },
+    core::Core,
+    placement::{
+        has_its_disk,
+        losses::{Fate, with_fate},
     },
 };
 

@@ -34,10 +34,8 @@ use self::{
 };
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{all_placed, misplaced, receives, target},
-    },
+    core::Core,
+    placement::{all_placed, misplaced, receives, target},
 };
 
 /// How often the gauges are updated.

@@ -9,12 +9,10 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{
-            losses::{Fate, fate},
-            target,
-        },
+    core::Core,
+    placement::{
+        losses::{Fate, fate},
+        target,
     },
 };
 

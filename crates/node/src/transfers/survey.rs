@@ -8,11 +8,9 @@ use dynkv_ring::{NodeId, PartitionId};
 
 use crate::{
     cluster::View,
-    core::{
-        Core,
-        placement::{has_its_disk, is_up, next_epoch::Freshness, target},
-        transfers::copied::{CopiedPartitions, sources},
-    },
+    core::Core,
+    placement::{has_its_disk, is_up, next_epoch::Freshness, target},
+    transfers::copied::{CopiedPartitions, sources},
 };
 
 /// Groups transfers by their state and peer: operators see one line for each group.

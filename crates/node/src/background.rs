@@ -10,9 +10,9 @@ use std::{ops::Deref, sync::Arc, time::Duration};
 use dynkv_pace::{Event, Kind, Pace};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::support::metrics::{Metrics, WorkLabel};
+use crate::metrics::{Metrics, WorkLabel};
 
-pub(crate) use crate::support::metrics::Work;
+pub(crate) use crate::metrics::Work;
 pub(crate) use dynkv_pace::{Permit, turn};
 
 /// The default share of background work, in percent.

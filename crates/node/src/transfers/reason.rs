@@ -6,8 +6,8 @@ use dynkv_proto::TransferState;
 use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
-use crate::core::{
-    Core,
+use crate::{
+    core::Core,
     placement::losses,
     transfers::{meter::Meter, survey::Partitions},
 };

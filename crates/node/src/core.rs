@@ -1,16 +1,4 @@
 //! What all subsystems of a node use.
-//!
-//! Each part uses only parts in lower rows. `*` stands for the other files.
-//!
-//! ```text
-//! transfers
-//! placement remote
-//! *
-//! ```
-
-pub(crate) mod placement;
-pub(crate) mod remote;
-pub(crate) mod transfers;
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -30,12 +18,10 @@ use parking_lot::Mutex;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
+    background::{Background, Work},
     cluster::{Cluster, neighbours},
+    metrics::{Load, Metrics, UnusualKeys},
     peers::{Peers, expiry_warnings, gossip::GossipState},
-    support::{
-        background::{Background, Work},
-        metrics::{Load, Metrics, UnusualKeys},
-    },
 };
 
 /// This node, its cluster and its peers. Each field has its own locks, and no lock is held while
