@@ -30,7 +30,7 @@ can override `r`, `w`, `dw`, `pr`, `pw` and `quorum`.
 ";
 
 pub(super) fn page() -> Page {
-    let mut fields = members(&read("crates/proto/src/bucket.rs"), "struct BucketProperties");
+    let mut fields = members(&read("crates/proto/src/data/bucket.rs"), "struct BucketProperties");
     fields.extend(members(&read("crates/admin/src/bucket.rs"), "struct BucketSettings"));
     fields.retain(|field| field.name != "change");
     // Users are shown this list of names.

@@ -21,7 +21,7 @@ use crate::{
     DecodeError,
     array::array,
     frame::{from_cbor, to_cbor},
-    release::{OLDEST_PEER, VERSION},
+    peers::release::{OLDEST_PEER, VERSION},
 };
 
 /// The kind of the history entries that enable features.

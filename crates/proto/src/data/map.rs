@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::{
     Actor, ContextError, ContextToken, Replaced,
     array::array,
-    context::{seal, unseal},
+    data::context::{seal, unseal},
 };
 
 /// The first byte of an encoded [`MapRead`]. Context tokens count their formats from 1.

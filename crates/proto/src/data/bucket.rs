@@ -13,7 +13,7 @@ use crate::{
     BucketQuota, BucketTtl, ChosenQuorums, Conflict, DEFAULT_QUORUM_MIN, DecodeError, Features,
     Quorum,
     array::array,
-    defaults::{UNCHOSEN, default_quorum},
+    data::defaults::{UNCHOSEN, default_quorum},
     frame::{from_cbor, to_cbor},
 };
 

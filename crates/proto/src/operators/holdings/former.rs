@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_ring::{Change, Entry, History, Layout, Member, Membership, NodeId};
 
-use crate::{Feature, Features, Level, defaults::default_quorum, majority, quorum_hosts};
+use crate::{Feature, Features, Level, data::defaults::default_quorum, majority, quorum_hosts};
 
 /// From this level on, quorums count hosts.
 const COUNTS_HOSTS: Level = Level(6);
