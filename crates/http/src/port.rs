@@ -22,16 +22,22 @@ use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::access::{Caller, refused};
-use crate::activity::InUse;
-use crate::gateway::Gateway;
-use crate::limits::BODY_TIME;
 pub use crate::metrics::Answer;
-use crate::metrics::Operation;
-use crate::places::Place;
-use crate::probes::not_serving;
-use crate::socket::Socket;
-use crate::tls::{Certificates, HANDSHAKE_TIME, TLS_HANDSHAKE};
+use crate::{
+    access::{Caller, refused},
+    gateway::Gateway,
+    limits::BODY_TIME,
+    listener::activity::InUse,
+};
+use crate::{
+    listener::{
+        places::Place,
+        socket::Socket,
+        tls::{Certificates, HANDSHAKE_TIME, TLS_HANDSHAKE},
+    },
+    metrics::Operation,
+    probes::not_serving,
+};
 
 /// The most bytes that a connection receives at a time.
 const PIECE_BYTES: usize = 16 * 1024;

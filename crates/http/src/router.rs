@@ -21,17 +21,22 @@ use hyper_util::service::TowerToHyperService;
 use serde_json::json;
 use tracing::{Instrument, debug_span};
 
-use crate::access::{Access, Caller, refused};
-use crate::address::{Address, Query, parse_bucket, parse_path, touches};
-use crate::gateway::{Inner, Report};
-use crate::headers::check_understood;
-use crate::json::json_response;
-use crate::kv::{buckets, counter, empty, lines, list, map, read, touch, watch, write_request};
-use crate::metrics::Operation;
-use crate::problem::Problem;
-use crate::sites::{check_local, check_own_site};
-use crate::spare::Spare;
-use crate::{admin, console, cors, grpc, lapse, late, probes};
+use crate::{
+    access::{Access, Caller, refused},
+    address::{Address, Query, parse_bucket, parse_path, touches},
+    admin, console, cors,
+    gateway::{Inner, Report},
+    grpc,
+    headers::check_understood,
+    json::json_response,
+    kv::{buckets, counter, empty, lines, list, map, read, touch, watch, write_request},
+    lapse, late,
+    listener::spare::Spare,
+    metrics::Operation,
+    probes,
+    problem::Problem,
+    sites::{check_local, check_own_site},
+};
 
 type Answer = Result<Response<Body>, Problem>;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{Id, JoinError, JoinSet};
 
-use crate::activity::Activity;
+use crate::listener::activity::Activity;
 
 /// A connection that is idle for less probably has a request on its way, which closing would cut.
 const IDLE_TIME_MIN: Duration = Duration::from_secs(1);

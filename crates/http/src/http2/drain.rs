@@ -13,8 +13,10 @@ use hyper::body::{Frame, SizeHint};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use crate::activity::Activity;
-use crate::limits::{BODY_TIME, DISCARD_PAUSE};
+use crate::{
+    limits::{BODY_TIME, DISCARD_PAUSE},
+    listener::activity::Activity,
+};
 
 /// A body whose rest is read and discarded when it is dropped.
 pub(crate) fn drained(body: Body, activity: Activity) -> Body {

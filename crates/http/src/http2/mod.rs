@@ -1,8 +1,13 @@
 //! Serves HTTP/2 connections.
 //!
-//! h2 limits only how much clients send. [`Socket`](crate::socket::Socket) cannot tell whether one
+//! h2 limits only how much clients send. [`Socket`](crate::listener::socket::Socket) cannot tell whether one
 //! of many requests makes progress, so there are further time limits: here for silent clients and
 //! for connections without requests, and in [`reply`] for answers that the client does not read.
+
+mod drain;
+mod inbox;
+mod paced;
+mod reply;
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -22,13 +27,19 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::activity::{Activity, InUse};
-use crate::drain::drained;
-use crate::inbox::{Inboxes, WINDOW_BYTES};
-use crate::limits::{HEAD_BYTES_MAX, HEAD_TIME};
-use crate::paced::{CANCELLED_MAX, Paced, Round};
-use crate::places::Place;
-use crate::reply::{PIECE_BYTES, reply};
+use crate::{
+    http2::{
+        drain::drained,
+        inbox::{Inboxes, WINDOW_BYTES},
+        paced::{CANCELLED_MAX, Paced, Round},
+        reply::{PIECE_BYTES, reply},
+    },
+    limits::{HEAD_BYTES_MAX, HEAD_TIME},
+    listener::{
+        activity::{Activity, InUse},
+        places::Place,
+    },
+};
 
 /// The first bytes of a connection.
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

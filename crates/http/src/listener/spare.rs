@@ -9,9 +9,10 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::activity::Activity;
-use crate::places::Place;
-use crate::problem::Problem;
+use crate::{
+    listener::{activity::Activity, places::Place},
+    problem::Problem,
+};
 
 /// The paths that a spare connection serves. Their answers are short, and wait for no change.
 const PROBES: [&str; 5] =

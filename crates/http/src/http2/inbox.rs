@@ -1,7 +1,7 @@
 //! The bytes of HTTP/2 requests that have arrived but were not read yet.
 //!
 //! h2 needs about 256 bytes for each unread DATA frame, however short the frame is. So the
-//! connection moves all frames into inboxes after each [round](crate::paced), and joins them there.
+//! connection moves all frames into inboxes after each [round](crate::http2::paced), and joins them there.
 //! The client may send more only when a request has read its bytes. All inboxes of a connection
 //! therefore hold at most [`WINDOW_BYTES`].
 //!

@@ -1,5 +1,13 @@
 //! Accepts connections, and serves each of them.
 
+pub(crate) mod activity;
+mod owner;
+pub(crate) mod places;
+pub(crate) mod socket;
+pub(crate) mod spare;
+mod threads;
+pub(crate) mod tls;
+
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -23,19 +31,23 @@ use tokio::task::JoinError;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::rustls::ServerConfig;
 
-use crate::access::{Access, Caller, Tokens};
-use crate::activity::{TrackedBody, TrackedStream};
-use crate::gateway::Gateway;
-use crate::limits::{CONNECTIONS_DEFAULT, HEAD_BYTES_MAX, HEAD_TIME, connections_possible};
-use crate::places::{Place, Places};
-use crate::port::{self, Protocol};
-use crate::problem::Problem;
-use crate::router::Routes;
-use crate::socket::Socket;
-use crate::spare::{Spare, Spares};
-use crate::threads::Threads;
-use crate::tls::{Certificates, HANDSHAKE_TIME, TLS_HANDSHAKE};
-use crate::{http2, lapse, owner};
+use crate::{
+    access::{Access, Caller, Tokens},
+    gateway::Gateway,
+    http2, lapse,
+    limits::{CONNECTIONS_DEFAULT, HEAD_BYTES_MAX, HEAD_TIME, connections_possible},
+    listener::{
+        activity::{TrackedBody, TrackedStream},
+        places::{Place, Places},
+        socket::Socket,
+        spare::{Spare, Spares},
+        threads::Threads,
+        tls::{Certificates, HANDSHAKE_TIME, TLS_HANDSHAKE},
+    },
+    port::{self, Protocol},
+    problem::Problem,
+    router::Routes,
+};
 
 /// How long a listener that stops waits for requests in progress.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
@@ -446,8 +458,10 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::activity::Activity;
-    use crate::limits::{BODY_TIME, Budget, read_body};
+    use crate::{
+        limits::{BODY_TIME, Budget, read_body},
+        listener::activity::Activity,
+    };
 
     /// Parts of requests, which fit together or do not.
     fn beginnings() -> impl Strategy<Value = String> {

@@ -3,7 +3,7 @@
 //! h2 reads all that the socket has before it passes on a request, and closes the connection if too
 //! many of those requests are cancelled already. After a pause of this process, the socket has one
 //! for each deadline that the client has missed, so no fixed limit would be enough. Rounds also
-//! limit the frames that h2 holds before they move to their [inboxes](crate::inbox).
+//! limit the frames that h2 holds before they move to their [inboxes](crate::http2::inbox).
 
 use std::io;
 use std::pin::Pin;
