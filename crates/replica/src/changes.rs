@@ -69,7 +69,9 @@ pub(crate) type Entry = (u64, u32, Blob);
 /// A log between two runs of its node.
 #[derive(Serialize, Deserialize)]
 pub struct SavedLog {
+    /// The watched bucket.
     pub bucket: String,
+    /// The id by which cursors name the log.
     pub id: u64,
     end: u64,
     entries: VecDeque<Entry>,

@@ -1,5 +1,4 @@
 #![doc = include_str!("../README.md")]
-#![allow(missing_docs)]
 
 mod actor;
 mod arrivals;
@@ -20,7 +19,7 @@ pub mod hints;
 pub mod list;
 mod list_many;
 mod merge;
-pub mod metrics;
+mod metrics;
 pub mod notify;
 pub mod partitions;
 pub mod promises;

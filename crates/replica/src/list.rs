@@ -28,7 +28,9 @@ pub const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// A page of a bucket's keys in one partition.
 pub struct Page {
+    /// The keys, in order.
     pub keys: Vec<ListedKey>,
+    /// Whether further keys may follow.
     pub more: bool,
 }
 

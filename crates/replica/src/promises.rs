@@ -62,8 +62,11 @@ pub type KeyLock = tokio::sync::OwnedMutexGuard<Option<Instant>>;
 /// of [`PromisedPut`].
 #[derive(Clone)]
 pub struct Claim {
+    /// The ballot of the write.
     pub ballot: Ballot,
+    /// The digest that names the write.
     pub written: Digest,
+    /// The context that the write's leader has read.
     pub seen: Option<CausalContext<Actor>>,
 }
 
@@ -212,6 +215,7 @@ pub enum PermitState {
 }
 
 impl WritePermit {
+    /// A permit for the key at `position`. Without `is_valid`, it is void from the start.
     pub fn new(position: Position, ballot: Option<Ballot>, is_valid: bool) -> Arc<WritePermit> {
         let state = Mutex::new(if is_valid { PermitState::Valid } else { PermitState::Void });
         Arc::new(WritePermit { position, ballot, state })

@@ -39,7 +39,9 @@ pub struct Records {
     pub ending: Expiring<u32>,
     /// The number of records that were deleted, or were created with a lifetime.
     doomed: AtomicU64,
+    /// The sizes of the buckets.
     pub sizes: Sizes,
+    /// The records that were read lately.
     pub cache: Cache,
     /// The number of changes whose outcome is not known yet.
     under_way: AtomicUsize,

@@ -25,6 +25,7 @@ pub const CHUNK_BYTES: u64 = 1024 * 1024;
 pub enum Found {
     /// A record of this length, which is 0 if it was removed meanwhile.
     Whole(u64),
+    /// The record fails a checksum, or cannot be decoded.
     Damaged,
     /// The index entry without its record. [`is_lost`] tells what that means.
     OnlyEntry,
@@ -95,10 +96,13 @@ pub async fn is_lost(replica: &Arc<Replica>, key: &Key) -> Result<bool, MergeErr
 
 /// Records that were listed and looked up in the index.
 pub struct Listed {
+    /// The number of records.
     pub records: usize,
+    /// Their bytes, including their keys.
     pub bytes: u64,
     /// The first record that was not listed.
     pub next: Option<Bytes>,
+    /// A description of each error.
     pub errors: Vec<String>,
 }
 

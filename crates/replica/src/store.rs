@@ -29,16 +29,25 @@ use crate::{
 
 /// The local store, with all that is needed to write new versions.
 pub struct Replica {
+    /// The store, which has all of the following on disk.
     pub storage: Arc<dyn Storage>,
+    /// The states that wait for other nodes.
     pub hints: Arc<Hints>,
+    /// The writer of the records.
     pub records: Arc<Records>,
+    /// The Merkle trees and the digest index.
     pub trees: Arc<Trees>,
+    /// This node's part in each partition.
     pub partitions: Arc<Partitions>,
+    /// The records that wait to be healed.
     pub damaged: Damaged,
+    /// The keys that need a round of garbage collection soon.
     pub crowded: Crowded,
     /// The maps with a [`JoinStep`](dynkv_state::JoinStep).
     pub due_joins: Crowded,
+    /// The ballots that this node has promised.
     pub promises: Promises,
+    /// Where recent conditional puts were forwarded.
     pub forwards: Forwards,
     pub(crate) env: Arc<Env>,
     pub(super) waiting_reads: WaitingReads,
@@ -46,6 +55,7 @@ pub struct Replica {
     pub(super) actors: Actors,
     pub(super) clock: Mutex<HybridClock>,
     pub(super) put_ids: Mutex<PutIds>,
+    /// The counters of all these parts.
     pub metrics: Arc<Metrics>,
 }
 

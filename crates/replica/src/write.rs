@@ -38,6 +38,7 @@ const CROWDED_MIN: usize = 32;
 /// An operation, and what its coordinator knows.
 #[derive(Clone)]
 pub struct ToWrite {
+    /// What the client asks for.
     pub operation: Arc<Operation>,
     /// The transaction adds the facts that only the replica knows.
     pub facts: Facts,
@@ -99,6 +100,7 @@ pub struct WrittenVersion {
     pub state: Bytes,
     /// The epoch and the marks, taken before the state was read.
     pub stamp: Stamp,
+    /// What the rules of the key have done.
     pub receipt: Receipt,
     /// The state that it has replaced, if other replicas may gain from knowing it.
     pub replaced: Option<Box<ReplacedState>>,

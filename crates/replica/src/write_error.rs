@@ -13,14 +13,23 @@ use crate::{
 /// Why no version was written.
 #[derive(Clone, Debug, Error)]
 pub enum WriteError {
+    /// The rules of the key refuse the operation.
     #[error("{refusal}{}", command_for(.refusal))]
     Refused {
+        /// The rule.
         refusal: Refusal,
         /// Whether an earlier attempt was applied, of which nothing is left.
         was_applied: bool,
     },
+    /// The bucket has reached its quota.
     #[error("{over}")]
-    Quota { over: OverQuota, was_applied: bool },
+    Quota {
+        /// The quota and its use.
+        over: OverQuota,
+        /// Whether an earlier attempt was applied.
+        was_applied: bool,
+    },
+    /// A later attempt of the put is under way.
     #[error("another node carries out a later attempt of this put")]
     Superseded,
     /// The leader asks for promises, and tries again.
@@ -35,10 +44,16 @@ pub enum WriteError {
     /// The coordinator waits for the memory, and tries again.
     #[error("the key has {0} bytes, for which this node has no memory now: try again")]
     Large(usize),
+    /// The partition has moved away.
     #[error("this node does not hold partition {partition} any more")]
-    NotHeld { partition: u32 },
+    NotHeld {
+        /// The partition of the key.
+        partition: u32,
+    },
+    /// This node is a fallback, and cannot store the hint.
     #[error("this node keeps hints for the home replicas of this key: {0}")]
     Hint(HintError),
+    /// The store failed.
     #[error("the local replica: {0}")]
     Storage(#[from] StorageError),
 }

@@ -37,7 +37,9 @@ type Writes = Vec<(Space, Bytes, Option<Bytes>)>;
 
 /// What a store lacks, and the batch that adds it.
 pub struct Migration {
+    /// The features that the store lacks.
     pub cause: BelowFloor,
+    /// The batch, which must be written as a whole.
     pub writes: Writes,
 }
 

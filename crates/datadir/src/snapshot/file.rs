@@ -51,11 +51,13 @@ pub struct Header {
 pub struct Writer {
     out: BufWriter<File>,
     sum: Xxh3,
+    /// The bytes written so far.
     pub bytes: u64,
     entries: u64,
 }
 
 impl Writer {
+    /// Creates the file, and writes its header.
     pub fn create(path: &Path, header: &Header) -> io::Result<Writer> {
         let out = BufWriter::with_capacity(256 * 1024, File::create(path)?);
         let mut writer = Writer { out, sum: Xxh3::new(), bytes: 0, entries: 0 };
@@ -88,6 +90,7 @@ impl Writer {
         self.out.get_ref().sync_data()
     }
 
+    /// Writes the number of entries and the checksum, and syncs the file.
     pub fn finish(mut self) -> io::Result<()> {
         self.write(&[END])?;
         self.write(&self.entries.to_be_bytes())?;
@@ -103,6 +106,7 @@ pub struct Reader {
     input: BufReader<File>,
     sum: Xxh3,
     entries: u64,
+    /// The header, which `open` has read.
     pub header: Header,
 }
 
@@ -118,6 +122,7 @@ fn newer(what: &str, found: impl Display, known: impl Display) -> io::Error {
 }
 
 impl Reader {
+    /// Opens the file, and reads its header.
     pub fn open(path: &Path) -> io::Result<Reader> {
         Reader::of(File::open(path)?)
     }

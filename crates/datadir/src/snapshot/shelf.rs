@@ -21,8 +21,9 @@ use crate::{
     snapshot::file::{Header, Reader},
 };
 
-/// The end of the name of a complete file, and of one that is being written.
+/// The extension of a complete snapshot.
 const COMPLETE: &str = "snapshot";
+/// The extension of a snapshot that is being written.
 pub const PARTIAL: &str = "partial";
 
 /// The file with the time of the latest backup, in milliseconds since 1970.
@@ -40,20 +41,26 @@ const ENTRIES_MAX: usize = 50_000;
 /// The data directory of a node.
 #[derive(Clone)]
 pub struct Shelf {
+    /// The path of the directory.
     pub root: PathBuf,
+    /// The node that it belongs to.
     pub node: NodeId,
 }
 
 /// A snapshot or a store, as it was found.
 pub struct Content {
+    /// The file of the snapshot, or the folder of the store.
     pub path: PathBuf,
+    /// When a snapshot was taken, in milliseconds since 1970; 0 for a store.
     pub time_ms: u64,
+    /// Its files and folders.
     pub entries: Vec<FetchEntry>,
     /// The header and the last eight bytes of a snapshot, which are its checksum.
     pub snapshot: Option<(Header, [u8; 8])>,
 }
 
 impl Shelf {
+    /// The folder of the snapshots.
     pub fn folder(&self) -> PathBuf {
         self.root.join(SNAPSHOTS)
     }
@@ -169,12 +176,14 @@ pub fn note_fetched(store: &Path) -> io::Result<()> {
     File::open(store)?.sync_all()
 }
 
+/// `path` as a message shows it to an operator on another machine.
 pub fn absolute(path: &Path) -> String {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| PathBuf::from(path));
     absolute.display().to_string()
 }
 
 impl Content {
+    /// Looks at the snapshot in the file `path`.
     pub fn of_snapshot(path: &Path) -> io::Result<Content> {
         // One open file for all of it, because the name may get another snapshot at any time.
         let mut file = File::open(path)?;
@@ -189,6 +198,7 @@ impl Content {
         })
     }
 
+    /// Lists the store in the folder `path`.
     pub fn of_store(path: &Path) -> io::Result<Content> {
         let mut content =
             Content { path: path.into(), time_ms: 0, entries: Vec::new(), snapshot: None };

@@ -19,7 +19,9 @@ use crate::{
 
 /// A key of a round, with the digest of its state, or of its [`JoinStep`].
 pub struct Candidate {
+    /// Where the record is.
     pub at: RecordAt,
+    /// The digest that the members agree on.
     pub digest: Digest,
 }
 
@@ -90,6 +92,7 @@ impl Replica {
         })
     }
 
+    /// Removes the garbage of a record, or takes its step, if the record is still the agreed one.
     pub fn drop_record(
         &self,
         tx: &mut Transaction<'_>,
@@ -150,6 +153,7 @@ impl Replica {
         Ok(())
     }
 
+    /// Removes the garbage of the hint for `target`, if the hint is still the agreed one.
     pub fn drop_hint(
         &self,
         tx: &mut Transaction<'_>,

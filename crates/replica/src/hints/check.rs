@@ -14,7 +14,9 @@ use crate::hints::layout::{
 pub struct Checked {
     /// Entries checked: hints and queue entries.
     pub seen: usize,
+    /// The hints among these entries.
     pub hints: u64,
+    /// The bytes that were read.
     pub bytes: u64,
     /// A description of each damage.
     pub damaged: Vec<String>,

@@ -101,10 +101,12 @@ pub struct QueueEntry {
     pub bytes: u32,
     /// Wall clock of the holder when the hint was begun.
     pub since_ms: u64,
+    /// The key of the hint itself.
     pub hint_key: Bytes,
 }
 
 impl QueueEntry {
+    /// The value of the entry in the store.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(12 + self.hint_key.len());
         out.put_u32(self.bytes);
@@ -134,6 +136,7 @@ pub struct Hint {
 }
 
 impl Hint {
+    /// The value of the hint in the store.
     pub fn encode(&self) -> Bytes {
         let record = self.record.encode();
         let mut out = BytesMut::with_capacity(RECORD_AT + record.len());
@@ -145,6 +148,7 @@ impl Hint {
         out.freeze()
     }
 
+    /// Reads the result of [`encode`](Hint::encode).
     pub fn decode(mut bytes: Bytes) -> Result<Hint, StorageError> {
         if bytes.len() < RECORD_AT {
             return Err(damaged("a hint is cut short"));

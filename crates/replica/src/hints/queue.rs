@@ -17,17 +17,24 @@ use crate::hints::{
 /// A hint's place in the order of delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueuedHint {
+    /// The number of the place.
     pub sequence: u64,
+    /// Since when the hint waits, in milliseconds since 1970.
     pub since_ms: u64,
+    /// The length of its state.
     pub bytes: u64,
+    /// The key of the record that it belongs to.
     pub record_key: Bytes,
 }
 
 /// The hints for one target with sequences from `first` to `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueRange {
+    /// The home replica that the hints wait for.
     pub target: NodeId,
+    /// The lowest sequence in the range.
     pub first: u64,
+    /// The highest sequence in the range.
     pub last: u64,
 }
 
@@ -37,6 +44,7 @@ impl QueueRange {
         QueueRange { target, first: sequence & !255, last: sequence | 255 }
     }
 
+    /// All hints for `target`.
     pub fn all(target: NodeId) -> QueueRange {
         QueueRange { target, first: 0, last: u64::MAX }
     }

@@ -30,14 +30,23 @@ use crate::{
 /// Why a hint was not stored.
 #[derive(Clone, Debug, Error)]
 pub enum HintError {
+    /// The hints have reached their limit.
     #[error(
         "{bytes} bytes of hints are kept, the limit is {limit}: another node must keep this one"
     )]
-    Full { bytes: u64, limit: u64 },
+    Full {
+        /// The bytes of the stored hints.
+        bytes: u64,
+        /// Their limit.
+        limit: u64,
+    },
+    /// This node is leaving the cluster.
     #[error("this node is leaving and keeps no more hints: another node must keep this one")]
     Leaving,
+    /// The marks of the state do not allow a merge.
     #[error(transparent)]
     Refused(MergeError),
+    /// The store failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }

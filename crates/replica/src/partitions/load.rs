@@ -91,6 +91,7 @@ impl Partitions {
         self.changed.notify();
     }
 
+    /// Notes how far the check of the disk has come.
     pub fn note_check(&self, check: DiskCheck) {
         let seats = &mut self.table.write().seats;
         seats.check = seats.check.max(check);

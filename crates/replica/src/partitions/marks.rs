@@ -38,6 +38,7 @@ pub enum MergeError {
     /// This node may not even keep hints of the partition.
     #[error("this node is no keeper of partition {0}")]
     NoKeeper(u32),
+    /// The store failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -126,6 +127,7 @@ impl Partitions {
         MergeError::OldDisk(theirs)
     }
 
+    /// Whether the marks of another node have shown that this disk is an old copy.
     pub fn is_old(&self) -> bool {
         self.is_old.load(Ordering::SeqCst)
     }

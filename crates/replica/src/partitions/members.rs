@@ -8,6 +8,7 @@ use dynkv_ring::{Change, Entry, Founding, History, Membership, NodeId, Ring};
 /// The replicas that serve a partition, and their epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
+    /// The number of this configuration of the partition.
     pub epoch: u64,
     /// In order of preference.
     pub holders: Vec<Holder>,
@@ -28,6 +29,7 @@ impl Members {
         Arc::new(Members { epoch, holders, homes })
     }
 
+    /// The form in which messages carry the members.
     pub fn to_configuration(&self, partition: u32) -> Configuration {
         Configuration { partition, epoch: self.epoch, members: self.holders.clone() }
     }

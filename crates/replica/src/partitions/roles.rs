@@ -19,6 +19,7 @@ impl Partitions {
         table.with_role.iter().filter_map(|&at| Some((at, table.part(at).rules.role()?))).collect()
     }
 
+    /// Whether this disk has data of a partition whose list of keepers may lack it.
     pub fn has_unlisted_data(&self) -> bool {
         let table = self.table.read();
         table.with_role.iter().any(|&at| table.part(at).rules.has_unlisted_data())

@@ -11,6 +11,7 @@ use crate::partitions::members::Members;
 /// How far a node has come in the check of its disk since its start.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskCheck {
+    /// Some members have not been asked yet.
     Begun,
     /// Each member has answered, or has failed to.
     AllAsked,

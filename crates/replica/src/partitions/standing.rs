@@ -21,6 +21,7 @@ pub enum Standing {
 }
 
 impl Standing {
+    /// The standing that a replica's answer names.
     pub fn of(stamp: Stamp) -> Standing {
         match stamp.0 {
             Stamp::NO_EPOCH => Standing::Fallback,
@@ -39,14 +40,17 @@ impl Standing {
         }
     }
 
+    /// The stamp of an answer with this standing.
     pub fn stamp(self, marks: Marks) -> Stamp {
         Stamp(self.to_number(), marks)
     }
 
+    /// The epoch at which the node serves, if it does.
     pub fn epoch(self) -> Option<u64> {
         if let Standing::At(epoch) = self { Some(epoch) } else { None }
     }
 
+    /// The standing of a node that gives this service.
     pub fn of_service(service: Service) -> Standing {
         match service {
             Service::At(epoch) => Standing::At(epoch),
@@ -86,6 +90,7 @@ impl Partitions {
         }
     }
 
+    /// The standing of a read that began with `reading`. The partition may have moved since.
     pub fn end_read(&self, partition: u32, reading: Reading) -> Standing {
         let table = self.table.read();
         Standing::of_service(table.part(partition).rules.end_read(table.disk, reading))

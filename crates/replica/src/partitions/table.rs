@@ -34,6 +34,7 @@ pub struct Partitions {
 /// This node's part in one partition.
 #[derive(Clone, Default)]
 pub struct Part {
+    /// The state that the rules of `dynkv-partition` keep.
     pub rules: Partition<NodeId>,
     /// The replicas at the epoch of `rules`. There are none before the founding.
     pub members: Arc<Members>,
@@ -173,6 +174,7 @@ impl Partitions {
         self.table.read().disk == Disk::Torn
     }
 
+    /// Notes that the disk has all its lost copies again.
     pub fn note_refilled(&self) {
         self.table.write().disk = Disk::Sound;
     }

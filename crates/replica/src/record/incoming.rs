@@ -7,7 +7,9 @@ use dynkv_vclock::Dot;
 /// A received state, decoded and verified.
 #[derive(Clone, Debug)]
 pub struct Incoming {
+    /// The state as it has arrived.
     pub bytes: Bytes,
+    /// The same state, decoded.
     pub state: State,
     /// The sender's garbage collection marks, taken before it read the state from its store.
     pub marks: Marks,
@@ -38,6 +40,7 @@ impl Incoming {
         State::digest(&self.bytes)
     }
 
+    /// The put ids and dots of the versions that puts and deletes have written.
     pub fn puts(&self) -> impl Iterator<Item = (PutId, Dot<Actor>)> {
         // A change of a map is recognized by its dot.
         let puts = self.state.siblings().iter().filter(|(_, version)| !version.is_element());

@@ -10,15 +10,20 @@ use crate::record::format::record_key;
 /// A key with its positions on the ring and in the store, computed once for each request.
 #[derive(Clone, Debug)]
 pub struct Key {
+    /// The name of the bucket.
     pub bucket: String,
+    /// The key as the client has sent it.
     pub key: Bytes,
+    /// The hash of both, on the ring.
     pub position: Position,
+    /// The partition that contains this position.
     pub partition: PartitionId,
     /// The storage key of the record.
     pub record: Bytes,
 }
 
 impl Key {
+    /// Hashes the bucket and the key.
     pub fn new(bucket: String, key: Bytes, partitions: PartitionCount) -> Key {
         Key::with_position(Position::of(&bucket, &key), bucket, key, partitions)
     }
@@ -46,7 +51,9 @@ impl Key {
 /// whole key.
 #[derive(Clone, Debug)]
 pub struct RecordAt {
+    /// The key of the record in the store.
     pub record: Bytes,
+    /// The position of its key on the ring.
     pub position: Position,
 }
 

@@ -72,6 +72,7 @@ const SINCE_MS_MAX: u64 = u64::MAX >> 8;
 pub struct RecordSummary {
     /// The digest of the state.
     pub digest: Digest,
+    /// What garbage collection can remove from the state, and from when on.
     pub garbage: Garbage,
 }
 
@@ -127,7 +128,9 @@ fn damaged() -> StorageError {
 /// An entry of the index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Indexed {
+    /// The position in the Merkle trees.
     pub place: TreePosition,
+    /// The value of the entry.
     pub summary: RecordSummary,
     /// The record's key.
     pub record: Bytes,
@@ -220,6 +223,7 @@ pub struct ReadAhead<'a> {
 }
 
 impl<'a> ReadAhead<'a> {
+    /// A reader that has read nothing yet.
     pub fn new(storage: &'a dyn Storage) -> ReadAhead<'a> {
         ReadAhead {
             storage,
