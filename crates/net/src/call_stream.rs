@@ -9,11 +9,13 @@ use dynkv_proto::Frame;
 use parking_lot::{Mutex, MutexGuard};
 use quinn::SendStream;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::budget::Reservation;
 use crate::call_error::CallError;
-use crate::calls::{BeginError, CallProgress, Calls, Reply};
+use crate::calls::{BeginError, CallProgress, Calls, Reply, probe_sent_ms};
 use crate::options::Options;
+use crate::route::Route;
 use crate::wire::{Batch, FrameReader, Lane, StreamError, close_code};
 
 /// The streams of a connection, in the order of [`Lane::ALL`].
@@ -29,6 +31,9 @@ pub(crate) struct CallStream {
     is_direct: AtomicBool,
     /// Grows whenever bytes of an answer arrive, or the node takes a request directly.
     signs_of_life: AtomicU64,
+    /// The zero of the times in the ids of probes.
+    opened: Instant,
+    route: Mutex<Route>,
 }
 
 impl CallStream {
@@ -39,6 +44,8 @@ impl CallStream {
             remote,
             is_direct: AtomicBool::new(false),
             signs_of_life: AtomicU64::new(0),
+            opened: Instant::now(),
+            route: Mutex::default(),
         })
     }
 
@@ -64,10 +71,18 @@ impl CallStream {
         }
     }
 
-    /// Sends a probe. Its answer only counts as a sign of life.
+    /// Sends a probe. Its answer counts as a sign of life, and measures the [`Route`].
     pub(crate) fn probe(&self) {
-        self.calls().probe();
+        self.calls().probe(self.now_ms());
         self.wake.notify_one();
+    }
+
+    fn now_ms(&self) -> u32 {
+        self.opened.elapsed().as_millis() as u32
+    }
+
+    pub(crate) fn route(&self) -> Route {
+        *self.route.lock()
     }
 
     /// Refuses new calls and queued ones. Calls already sent may still be answered.
@@ -178,7 +193,10 @@ impl CallStream {
     ) {
         let error = loop {
             match reader.next() {
-                Ok(Some((id, frame))) => self.calls().complete(id, frame),
+                Ok(Some((id, frame))) => match probe_sent_ms(id) {
+                    Some(sent_ms) => self.route.lock().on_answer(sent_ms, self.now_ms()),
+                    None => self.calls().complete(id, frame),
+                },
                 Ok(None) => {
                     if let Err(error) = reader.fill().await {
                         break error;

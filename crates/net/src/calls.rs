@@ -17,8 +17,13 @@ use crate::wire::Batch;
 /// The polls of watches on a stream. They wait for long, so they have a limit of their own.
 const POLLS_MAX: usize = 16 * 1024;
 
-/// The id of probes. It matches no slot, so their answers are dropped.
-const PROBE_ID: u64 = u64::MAX;
+/// The slot in the id of a probe. No call has it. The time of sending stands for the generation.
+const PROBE_SLOT: u32 = u32::MAX;
+
+/// When the request `id` was sent, if it is a probe.
+pub(crate) fn probe_sent_ms(id: u64) -> Option<u32> {
+    (id as u32 == PROBE_SLOT).then_some((id >> 32) as u32)
+}
 
 /// A request that a node answers at once, and without its disk.
 pub fn probe() -> Frame {
@@ -59,7 +64,8 @@ pub(crate) struct Calls {
     queued_bytes: usize,
     /// The pending calls that are polls of watches.
     polls: usize,
-    is_probe_due: bool,
+    /// The id of the probe that is to be sent next.
+    due_probe: Option<u64>,
     in_flight_max: usize,
     queue_bytes_max: usize,
     /// The reason why new calls are refused, if they are.
@@ -93,7 +99,7 @@ impl Calls {
             queue,
             queued_bytes: 0,
             polls: 0,
-            is_probe_due: false,
+            due_probe: None,
             in_flight_max,
             queue_bytes_max,
             closed: None,
@@ -141,8 +147,8 @@ impl Calls {
     }
 
     /// Puts a probe before the queued requests. It needs no slot, so a busy stream takes it, too.
-    pub(crate) fn probe(&mut self) {
-        self.is_probe_due = true;
+    pub(crate) fn probe(&mut self, now_ms: u32) {
+        self.due_probe = Some(u64::from(now_ms) << 32 | u64::from(PROBE_SLOT));
     }
 
     /// Moves queued requests into `batch` until it is full. They count as sent from then on.
@@ -156,8 +162,10 @@ impl Calls {
 
     /// Takes the oldest queued request. It counts as sent from then on.
     pub(crate) fn next_request(&mut self) -> Option<(u64, Frame)> {
-        if std::mem::take(&mut self.is_probe_due) && !self.is_closed() {
-            return Some((PROBE_ID, probe()));
+        if let Some(id) = self.due_probe.take()
+            && !self.is_closed()
+        {
+            return Some((id, probe()));
         }
         loop {
             let id = self.queue.pop_front()?;

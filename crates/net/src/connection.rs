@@ -191,15 +191,12 @@ impl Connection {
         self.0.quinn.rtt()
     }
 
-    /// The shortest round trip so far, which shows the distance of the node.
-    pub(crate) fn rtt_min(&self) -> Duration {
-        self.0.quinn.min_rtt()
-    }
-
-    /// The shortest round trip so far if the node is [far](FAR), and otherwise zero. It never
-    /// grows, so a near node stays near however busy it becomes.
+    /// The shortest round trip so far if the node is [far](FAR), and otherwise zero. A busy node
+    /// stays near: the distance grows only if all probes of two seconds take 75 ms or more.
     pub fn distance(&self) -> Duration {
-        Some(self.rtt_min()).filter(|least| *least >= FAR && !self.is_direct()).unwrap_or_default()
+        Some(self.0.watched.rtt_min())
+            .filter(|least| *least >= FAR && !self.is_direct())
+            .unwrap_or_default()
     }
 
     /// Watches whether the node reacts. Call it before a request is sent.

@@ -107,6 +107,7 @@ mod names;
 mod options;
 mod resolve;
 mod right;
+mod route;
 mod serve;
 #[doc(hidden)]
 pub mod silence;

@@ -65,7 +65,7 @@ pub struct Signs {
     pub acks: u64,
     /// The estimate of the round trip.
     pub rtt: Duration,
-    /// The shortest round trip so far.
+    /// The shortest round trip so far, or since the route has become long.
     pub rtt_min: Duration,
 }
 

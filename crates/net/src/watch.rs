@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::call_stream::CallStreams;
+use crate::call_stream::{CallStream, CallStreams};
 use crate::silence::{LOOK_PERIOD, Liveness, Signs, Silence};
 use crate::wire::Lane;
 
@@ -54,7 +54,7 @@ impl Watched {
             loop {
                 self.begun.notified().await;
                 sleep(LOOK_PERIOD).await;
-                while self.goes_on() {
+                while self.on_timer() {
                     sleep(LOOK_PERIOD).await;
                 }
             }
@@ -72,7 +72,7 @@ impl Watched {
     }
 
     /// Looks at the node. Returns whether a further look is needed.
-    fn goes_on(&self) -> bool {
+    fn on_timer(&self) -> bool {
         let mut state = self.state.lock();
         self.look(&mut state);
         state.unwanted += LOOK_PERIOD;
@@ -88,10 +88,22 @@ impl Watched {
     fn look(&self, state: &mut State) {
         let Some(silence) = &mut state.silence else { return };
         if silence.look(self.signs(), Instant::now()) {
-            self.streams[usize::from(Lane::Small.byte())].probe();
+            self.probed().probe();
         }
         let liveness = silence.liveness();
         self.publish(state, liveness);
+    }
+
+    /// The stream that carries the probes.
+    fn probed(&self) -> &CallStream {
+        &self.streams[usize::from(Lane::Small.byte())]
+    }
+
+    /// The shortest round trip so far, or since the route has become long.
+    pub(crate) fn rtt_min(&self) -> Duration {
+        let least = self.quinn.min_rtt();
+        let long = self.probed().route().long_round_trip(self.quinn.rtt());
+        long.map_or(least, |long| long.max(least))
     }
 
     fn publish(&self, state: &mut State, liveness: Liveness) {
@@ -106,7 +118,7 @@ impl Watched {
             answers: self.streams.iter().map(|stream| stream.signs_of_life()).sum(),
             acks: if self.streams[0].is_direct() { 0 } else { stats.frame_rx.acks },
             rtt: stats.path.rtt,
-            rtt_min: self.quinn.min_rtt(),
+            rtt_min: self.rtt_min(),
         }
     }
 

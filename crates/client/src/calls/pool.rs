@@ -64,7 +64,8 @@ pub(crate) struct Pool {
     /// that needs them first.
     runtime: Handle,
     links: Mutex<BTreeMap<NodeId, Link>>,
-    /// False only if no link is far, which saves requests the search. Changed under that lock.
+    /// False if no link was far at the latest look, which saves requests the search. Changed under
+    /// that lock.
     may_have_far: AtomicBool,
     /// The node that answered at each address for which no node id was known, such as a seed.
     node_at: Mutex<BTreeMap<String, NodeId>>,
@@ -202,9 +203,11 @@ impl Pool {
         farthest.unwrap_or_default()
     }
 
-    /// Measures the far nodes again, which get no requests. A node may only have been busy.
+    /// Measures the far nodes again, which get no requests. A node may only have been busy. Also
+    /// notices a link whose route has become long.
     pub(crate) fn probe_far_nodes(&self) {
         for (connection, _) in self.links().values().filter_map(Link::far) {
+            self.may_have_far.store(true, Ordering::Relaxed);
             let connection = connection.clone();
             self.runtime.spawn(async move { connection.reacts().await });
         }

@@ -334,6 +334,33 @@ async fn distant_node_is_not_taken_for_silent() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn node_is_far_while_its_route_is_long() {
+    let world = world(1, 0).await;
+    let call = async || {
+        let _watch = world.connection.watch();
+        ask(&world.connection, Duration::from_secs(5)).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    };
+    *world.network.delay.lock().unwrap() = Duration::from_millis(100);
+    assert!(silence(&world.connection).await.is_some());
+    for _ in 0..8 {
+        call().await;
+    }
+    for _ in 0..50 {
+        assert_eq!(silence(&world.connection).await, None);
+    }
+    assert!((190..=210).contains(&world.connection.distance().as_millis()));
+
+    *world.network.delay.lock().unwrap() = Duration::from_millis(1);
+    for _ in 0..20 {
+        call().await;
+    }
+    assert_eq!(world.connection.distance(), Duration::ZERO);
+    world.network.partition();
+    assert!(silence(&world.connection).await.unwrap() < Duration::from_millis(130));
+}
+
+#[tokio::test(start_paused = true)]
 async fn distance_ignores_a_stall() {
     for (delay_ms, distance_ms) in [(4, 0), (40, 80)] {
         let world = world(delay_ms, 0).await;
