@@ -9,6 +9,14 @@ from typing import Any
 class Error(Exception):
     """Base class of all errors of this package."""
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # By default, `pickle` and `copy` would call `__init__` with the finished message.
+        return _without_init, (type(self), self.args), self.__dict__
+
+
+def _without_init(kind: type[Error], args: tuple[Any, ...]) -> Error:
+    return kind.__new__(kind, *args)
+
 
 class RequestError(Error):
     """A request failed.
