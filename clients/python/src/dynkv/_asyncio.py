@@ -11,7 +11,7 @@ import socket
 import struct
 import threading
 from collections.abc import Callable, Coroutine, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 from ._connections import READ_BYTES, Address, Connection, GivesUp, ticks
@@ -116,21 +116,40 @@ class Asyncio:
         await asyncio.sleep(seconds)
 
     async def call[A, T](self, function: Callable[[A], T], argument: A) -> T:
-        def run() -> T:
-            try:
-                return function(argument)
-            except StopIteration as error:
-                # A future cannot carry it. Coroutines replace it in the same way.
-                raise RuntimeError("a function passed to dynkv raised StopIteration") from error
+        """Calls a function in another thread, or on the loop if no thread can be started."""
+        result: Future[T] = Future()
+        # A pool that fails to start a thread has already queued the function for its other threads.
+        first_run = threading.Lock()
+
+        def run() -> None:
+            if first_run.acquire(blocking=False) and result.set_running_or_notify_cancel():
+                try:
+                    result.set_result(_without_stop_iteration(function, argument))
+                except BaseException as error:  # noqa: BLE001 (the caller gets it)
+                    result.set_exception(error)
 
         threads = self._threads.get(os.getpid()) or ThreadPoolExecutor(_CALLS_MAX, "dynkv")
         self._threads[os.getpid()] = threads
-        return await asyncio.wrap_future(threads.submit(run))
+        try:
+            threads.submit(run)
+        except RuntimeError:
+            # The queue of a pool without threads would grow for ever.
+            self.close()
+            run()
+        return await asyncio.wrap_future(result)
 
     def close(self) -> None:
         threads = self._threads.pop(os.getpid(), None)
         if threads is not None:
             threads.shutdown(wait=False)
+
+
+def _without_stop_iteration[A, T](function: Callable[[A], T], argument: A) -> T:
+    try:
+        return function(argument)
+    except StopIteration as error:
+        # A future cannot carry it. Coroutines replace it in the same way.
+        raise RuntimeError("a function passed to dynkv raised StopIteration") from error
 
 
 async def _connect(

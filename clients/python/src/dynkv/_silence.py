@@ -76,9 +76,9 @@ class Liveness:
             self._silent_at = time.monotonic()
             return True
 
-        self._thread = threading.Thread(
-            target=self._probe, args=(self, gives_up), name="probe of dynkv", daemon=True
-        )
-        # If the process can start no thread, calls wait for their time limits.
+        # If the process can start no daemon thread, calls wait for their time limits.
         with suppress(RuntimeError):
+            self._thread = threading.Thread(
+                target=self._probe, args=(self, gives_up), name="probe of dynkv", daemon=True
+            )
             self._thread.start()
