@@ -466,7 +466,7 @@ class Data(unittest.TestCase):
         self.assertEqual(bucket.get("n"), 1)
         lossy = self.lossy(self.dev.url, meanwhile=lambda: bucket.put("a", "later"))
         lossy.bucket("retried").put_many({"a": 1, "b": 2})
-        self.assertEqual(bucket.get_many("ab"), {"a": "later", "b": 2})
+        self.assertEqual(bucket.get_many(["a", "b"]), {"a": "later", "b": 2})
 
     def test_batch_names_its_failures_and_does_the_rest(self):
         bucket = self.store.bucket("batched", codec=dynkv.BYTES)

@@ -16,10 +16,16 @@ import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable
 from typing import Any
 
+from ._arguments import checked
 from ._connections import READ_BYTES, TICK_S, Address, Connection, GivesUp, ticks
 
 
 def operation[**P, T](function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
+    """Turns a coroutine function into a blocking function that checks its arguments."""
+    return blocking(checked(function))
+
+
+def blocking[**P, T](function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
     """Turns a coroutine function into a blocking function."""
 
     @functools.wraps(function)
@@ -40,23 +46,27 @@ def operation[**P, T](function: Callable[P, Coroutine[Any, Any, T]]) -> Callable
 
 
 def stream[**P, T](function: Callable[P, AsyncGenerator[T]]) -> Callable[P, Generator[T]]:
-    """Turns an asynchronous generator function into a blocking one."""
+    """Like `operation`, for an asynchronous generator function."""
+    function = checked(function)
 
     @functools.wraps(function)
-    def iterate(*args: P.args, **kwargs: P.kwargs) -> Generator[T]:
-        items = function(*args, **kwargs)
-        try:
-            while True:
-                yield _step(items.__anext__)
-        except StopAsyncIteration:
-            return
-        finally:
-            _step(items.aclose)
+    def begin(*args: P.args, **kwargs: P.kwargs) -> Generator[T]:
+        return _iterate(function(*args, **kwargs))
 
-    return iterate
+    return begin
 
 
-@operation
+def _iterate[T](items: AsyncGenerator[T]) -> Generator[T]:
+    try:
+        while True:
+            yield _step(items.__anext__)
+    except StopAsyncIteration:
+        return
+    finally:
+        _step(items.aclose)
+
+
+@blocking
 async def _step[T](step: Callable[[], Coroutine[Any, Any, T]]) -> T:
     # Otherwise an event loop of this thread would adopt the generators, and close them at its end.
     hooks = sys.get_asyncgen_hooks()

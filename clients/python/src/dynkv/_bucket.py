@@ -1,7 +1,6 @@
 """Reading and writing the keys of a bucket."""
 
 import contextlib
-import inspect
 import os
 import random
 import time
@@ -11,6 +10,7 @@ from typing import Any, cast
 from urllib.parse import quote, quote_from_bytes
 
 from . import _batch
+from ._arguments import checked
 from ._batch import Operation
 from ._blocking import operation, stream
 from ._codecs import Codec, for_editing
@@ -113,7 +113,6 @@ class Bucket[T]:
         codec: Codec[T],
         delete_wins: bool = False,
     ) -> None:
-        _check_function("merge", merge)
         self.name = name
         self._transport = transport
         self._merge = merge
@@ -305,7 +304,6 @@ class Bucket[T]:
         neither a value nor a default. The value keeps its content type, its metadata and, without
         `ttl_s`, its expiry.
         """
-        _check_function("the function of update", change)
         ttl, pause_s = ttl_text(ttl_s), _PAUSE_S
         deadline = time.monotonic() + self._transport.timeout_s
         conflicts = 0
@@ -323,6 +321,7 @@ class Bucket[T]:
             await self._transport.runtime.sleep(random.uniform(0, pause_s))
             pause_s = min(2 * pause_s, _PAUSE_MAX_S)
 
+    @checked
     def map(
         self, key: str | bytes, *, ttl_s: float | None = None, window_s: float | None = None
     ) -> Map[T]:
@@ -334,6 +333,7 @@ class Bucket[T]:
         lifetime = lifetime_members(ttl_s, window_s)
         return Map(self._transport, f"/v1/map/{self._address(key)}", self._codec, lifetime)
 
+    @checked
     def counter(
         self, key: str | bytes, *, ttl_s: float | None = None, window_s: float | None = None
     ) -> Counter:
@@ -343,9 +343,9 @@ class Bucket[T]:
     @stream
     async def keys(
         self,
-        prefix: str | bytes = "",
+        prefix: str | bytes | None = "",
         *,
-        after: str | bytes = "",
+        after: str | bytes | None = "",
         ordered: bool = False,
         start: str | bytes | None = None,
         before: str | bytes | None = None,
@@ -389,7 +389,11 @@ class Bucket[T]:
             versions = self._versions(answer, request)
 
     def watch(
-        self, prefix: str | bytes = "", *, cursor: str | None = None, skip_existing: bool = False
+        self,
+        prefix: str | bytes | None = "",
+        *,
+        cursor: str | None = None,
+        skip_existing: bool = False,
     ) -> Watch[Event[T]]:
         """Yields events for the keys with a prefix, until it is closed.
 
@@ -417,7 +421,6 @@ class Bucket[T]:
         progress: is called with the number of keys deleted so far.
         Raises IncompleteError if keys may be left.
         """
-        _check_function("progress", progress)
         if confirm != self.name:
             raise ValueError(f"nothing was deleted: to empty it, pass confirm={self.name!r}")
         parameters = {"confirm": confirm, "prefix": prefix, "drop": drop or None}
@@ -452,7 +455,7 @@ class Bucket[T]:
         *,
         ttl_s: float | None = None,
         meta: Mapping[str, str] | None = None,
-        if_tags: Mapping[K, str] | None = None,
+        if_tags: Mapping[K, str | None] | None = None,
         if_absent: bool = False,
     ) -> None:
         """Like `put` for several keys, with few requests. Raises BatchError: it is no transaction.
@@ -472,8 +475,6 @@ class Bucket[T]:
     @operation
     async def delete_many(self, keys: Iterable[str | bytes]) -> None:
         """Deletes several keys with few requests. Raises BatchError: it is no transaction."""
-        if isinstance(keys, str | bytes):
-            raise TypeError("delete_many takes a list of keys: for one key, use delete")
         members: dict[str | bytes, dict[str, str]] = {key: {} for key in keys}
         if self._delete_wins:
             # See `delete`.
@@ -516,7 +517,11 @@ class Bucket[T]:
 
     @stream
     async def _events(
-        self, prefix: str | bytes = "", *, cursor: str | None = None, skip_existing: bool = False
+        self,
+        prefix: str | bytes | None = "",
+        *,
+        cursor: str | None = None,
+        skip_existing: bool = False,
     ) -> AsyncGenerator[Event[T]]:
         parameters = {"prefix": prefix or None, "skip_existing": skip_existing or None}
         received = messages(self._transport, f"/v1/watch/{self._quoted}", parameters, cursor)
@@ -542,17 +547,19 @@ class Bucket[T]:
     ) -> tuple[Original, T]:
         """Returns what `_replace` needs, and the merged value or a copy of the default."""
         _check(key)
-        described = await self._describe(key, read_before)
         codec = self._edit_codec
+        # A wrong default is refused at once, and not only when the key is absent.
+        encoded_default = None if default is None else codec.encode(default)
+        described = await self._describe(key, read_before)
         versions = self._of_json(described, "", codec)
         if self._exists(versions):
             siblings = sorted(described["siblings"], key=_time_ms)
             value = cast(T, await self._merged(key, versions))
-        elif default is None:
+        elif encoded_default is None:
             raise KeyError(key)
         else:
             siblings = []
-            value = codec.decode(codec.encode(default))
+            value = codec.decode(encoded_default)
         return Original(versions.context, versions.tag, siblings), value
 
     async def _replace(
@@ -699,11 +706,6 @@ def _read_options(r: int | None, pr: int | None, touch_s: float | None) -> dict[
 def _check(key: str | bytes) -> None:
     if not key:
         raise ValueError("the key is empty")
-
-
-def _check_function(name: str, function: object) -> None:
-    if inspect.iscoroutinefunction(function):
-        raise TypeError(f"dynkv cannot await {name}: pass an ordinary function")
 
 
 def _time_ms(sibling: dict[str, Any]) -> int:

@@ -1,10 +1,12 @@
 """How values become bytes and back."""
 
-from typing import Any, Protocol
+from collections.abc import Buffer
+from typing import Any, Protocol, runtime_checkable
 
 from ._json import Json
 
 
+@runtime_checkable
 class Codec[T](Protocol):
     """Converts values of one type. Any object with these three members will do."""
 
@@ -21,6 +23,8 @@ class _Text:
     content_type = "text/plain; charset=utf-8"
 
     def encode(self, value: str) -> bytes:
+        if not isinstance(value, str):
+            raise TypeError(f"dynkv.TEXT stores str, not {type(value).__name__}")
         return value.encode()
 
     def decode(self, data: bytes) -> str:
@@ -31,13 +35,16 @@ class _Bytes:
     content_type = "application/octet-stream"
 
     def encode(self, value: bytes) -> bytes:
+        # `bytes(5)` would be five zeros. A number of NumPy is a buffer, but has no length.
+        if not (isinstance(value, Buffer) and hasattr(value, "__len__")):
+            raise TypeError(f"dynkv.BYTES stores bytes, not {type(value).__name__}")
         return bytes(value)
 
     def decode(self, data: bytes) -> bytes:
         return data
 
 
-#: Dictionaries, lists, strings, numbers, booleans and None.
+#: Dictionaries, lists, strings, finite numbers, booleans and None.
 JSON: Codec[Any] = Json()
 #: Strings.
 TEXT: Codec[str] = _Text()

@@ -45,8 +45,6 @@ class Address:
     """The URL of a gateway, in the parts that connections and requests need."""
 
     def __init__(self, url: str, tls: ssl.SSLContext | None, has_token: bool) -> None:
-        if not isinstance(url, str):
-            raise TypeError(f"{url!r} is no string: for a list of addresses, write connect(*urls)")
         scheme = "https" if has_token or tls is not None else "http"
         parts = urlsplit(url if "://" in url else f"{scheme}://{url}")
         if "," in parts.netloc.rpartition("@")[2]:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
-from ._blocking import Blocking, operation
+from ._blocking import Blocking, blocking
 from ._busy import BusyMaps
 from ._clock import Clock
 from ._connections import Address, Connection, GivesUp, Pool, Runtime
@@ -487,7 +487,7 @@ class _Prober:
         self._address = address
         self._gateway: _Gateway | None = None
 
-    @operation
+    @blocking
     async def probe(self, liveness: Liveness, gives_up: GivesUp) -> None:
         gateway = self._gateway or _Gateway(self._address, None, Blocking(), Clock())
         gateway.liveness = liveness

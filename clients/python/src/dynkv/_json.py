@@ -6,6 +6,7 @@ Some libraries refuse subclasses of float, so all other numbers are ordinary flo
 """
 
 import json
+import math
 import sys
 from collections import Counter
 from typing import Any
@@ -53,7 +54,12 @@ def _unique_members(members: list[tuple[str, Any]]) -> dict[str, Any]:
     return unique
 
 
-def _has_exact_float(value: Any) -> bool:
+def _check_floats(value: Any) -> bool:
+    """Refuses NaN and infinity, and returns whether any float has a text of its own.
+
+    The encoder's `allow_nan` would also refuse a stored 1e400, which is infinite only as a float.
+    """
+    has_text = False
     pending = [value]
     # The list grows during the loop.
     for one in pending:
@@ -61,9 +67,12 @@ def _has_exact_float(value: Any) -> bool:
             pending += one.values()
         elif isinstance(one, (list, tuple)):
             pending += one
-        elif type(one) is _ExactFloat:
-            return True
-    return False
+        elif isinstance(one, float):
+            if type(one) is _ExactFloat and one.text:
+                has_text = True
+            elif not math.isfinite(one):
+                raise ValueError(f"JSON has no number {one}: store None or a string instead")
+    return has_text
 
 
 class Json:
@@ -90,7 +99,7 @@ class Json:
     def encode(self, value: Any) -> bytes:
         # This comes first because it refuses a cycle, on which the search would not end.
         text = self._encoder.encode(value)
-        if _has_exact_float(value):
+        if _check_floats(value):
             text = self._exact_text(value)
         return text.encode()
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from dataclasses import field as data_field
 from typing import Any
 
+from ._arguments import checked
 from ._blocking import operation
 from ._codecs import Codec
 from ._errors import RequestError
@@ -50,6 +51,7 @@ class Fields[T]:
         """The assigned values. Of concurrent ones, all readers choose the same."""
         return {name: values[-1] for name in self._fields if (values := self.siblings(name))}
 
+    @checked
     def siblings(self, name: str) -> list[T]:
         """All values that were assigned to a field concurrently. Empty ones mark members."""
         field = self._fields.get(name, {})
@@ -163,8 +165,6 @@ class Map[T]:
         context: str | None = None,
         put_id: str | None = None,
     ) -> dict[str, int]:
-        if isinstance(remove, str) or isinstance(add, str):
-            raise TypeError("remove and add take lists of names: put the name in brackets")
         edits: list[dict[str, Any]] = [{"op": "clear"}] if clear else []
         edits += [{"op": "remove", "field": field} for field in remove]
         edits += [{"op": "insert", "field": field} for field in add]

@@ -1,17 +1,18 @@
 """The entry point: a store, reached through one or more gateways."""
 
-from __future__ import annotations
-
+import math
 import ssl
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar, overload
 
+from ._arguments import checked
 from ._blocking import Blocking, operation
 from ._bucket import Bucket
 from ._codecs import JSON, Codec
 from ._connections import Address
 from ._errors import IncompleteError
 from ._http import Request, Transport
+from ._wire import is_seconds
 
 T = TypeVar("T")
 
@@ -43,6 +44,7 @@ class Store:
         quorum: str | None = None,
     ) -> Bucket[T]: ...
 
+    @checked
     def bucket(
         self,
         name: str,
@@ -93,6 +95,7 @@ class Store:
         self.close()
 
 
+@checked
 def connect(
     *urls: str,
     token: str | None = None,
@@ -111,8 +114,8 @@ def connect(
     With a token or `tls`, an address without a scheme means HTTPS. Raises ValueError for "http://"
     together with `tls`, or with a token for a host other than localhost or a loopback address.
     """
-    if timeout_s <= 0:
-        raise ValueError("timeout_s must be positive")
+    if not is_seconds(timeout_s) or timeout_s == math.inf:
+        raise ValueError(f"timeout_s is {timeout_s!r}: give a finite number of seconds above 0")
     token = token and token.strip()
     default = "http://127.0.0.1:7480" if tls is None else "https://127.0.0.1:7480"
     addresses = [Address(url, tls, has_token=bool(token)) for url in urls or [default]]

@@ -24,10 +24,15 @@ def value_member(data: bytes) -> dict[str, str]:
     return {"value_base64": base64.b64encode(data).decode()}
 
 
+def is_seconds(value: object) -> bool:
+    """Whether it is a number above 0, which NaN is not."""
+    return isinstance(value, int | float) and not isinstance(value, bool) and value > 0
+
+
 def ttl_text(ttl_s: float | None, name: str = "ttl_s") -> str | None:
     if ttl_s is None:
         return None
-    if not isinstance(ttl_s, int | float) or not ttl_s > 0:
+    if not is_seconds(ttl_s):
         raise ValueError(f"{name} is {ttl_s!r}: give seconds above 0, or math.inf for no expiry")
     return "none" if ttl_s == math.inf else f"{max(1, round(ttl_s * 1000))}ms"
 
