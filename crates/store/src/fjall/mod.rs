@@ -33,6 +33,7 @@ mod pointer;
 mod queue;
 mod reader;
 mod reclaim;
+mod recover;
 mod remains;
 mod reserve;
 mod rewrite;

@@ -8,7 +8,10 @@ use lsm_tree::{
     table::{Writer, filter::BloomConstructionPolicy},
 };
 
-use crate::fjall::pointer::{self, Blobs};
+use crate::fjall::{
+    pointer::{self, Blobs},
+    recover::Recover,
+};
 
 /// More than a table needs for an entry, besides its key and value.
 const ENTRY_BYTES: usize = 16;
@@ -64,7 +67,7 @@ impl<'a> RunWriter<'a> {
         }
         let (_, checksum) = writer.finish()?.expect("an open table has an entry");
         let config = self.tree.tree_config();
-        self.tables.push(Table::recover(
+        self.tables.push(Table::recover.call_with((
             path,
             checksum,
             0,
@@ -73,7 +76,7 @@ impl<'a> RunWriter<'a> {
             config.descriptor_table.clone(),
             last(&config.filter_block_pinning_policy),
             last(&config.index_block_pinning_policy),
-        )?);
+        ))?);
         Ok(())
     }
 
