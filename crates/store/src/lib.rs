@@ -41,15 +41,15 @@ pub use fjall::{FjallOptions, FjallStorage, Remains};
 pub use memory::MemoryStorage;
 use problem::mebibytes;
 pub use problem::{DiskProblem, Purpose, explain};
-pub use room::COMMIT_BYTES_MAX;
+use room::COMMIT_BYTES_MAX;
 pub use transaction::{Committed, Overlay, Transaction};
 
 /// The length of the longest key. The shortest key has one byte.
-pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
+const KEY_BYTES_MAX: usize = u16::MAX as usize;
 
 /// The length of the longest value.
 // The engine reads a value with one system call, which returns less than 2 GiB.
-pub const VALUE_BYTES_MAX: usize = 2_000_000_000;
+const VALUE_BYTES_MAX: usize = 2_000_000_000;
 
 /// A separate key space. There are few, because each costs memory and files even when it is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -111,7 +111,7 @@ pub enum StorageError {
         /// Length of the queue.
         queued: usize,
     },
-    /// The operation has written [`COMMIT_BYTES_MAX`] already. Leave the value to another one.
+    /// The operation has written 4 MiB already. Leave the value to another one.
     #[error("one commit cannot hold more values: write the others afterwards")]
     CommitFull,
     /// The store refuses writes at the moment. Nothing was written.
@@ -194,7 +194,7 @@ pub struct JournalStats {
     /// Their limit, in bytes.
     pub bytes_max: u64,
     /// How long they have been beyond the limit. Zero while they are within it.
-    pub exceeded_for: Duration,
+    exceeded_for: Duration,
 }
 
 impl JournalStats {
@@ -266,20 +266,6 @@ pub trait Storage: Send + Sync + 'static {
         visit: &mut Visit<'_>,
     ) -> Result<(), StorageError>;
 
-    /// Like [`scan`](Storage::scan), but need not read the values.
-    ///
-    /// # Errors
-    /// As [`scan`](Storage::scan).
-    fn scan_keys(
-        &self,
-        space: Space,
-        prefix: &[u8],
-        from: &[u8],
-        visit: &mut dyn FnMut(&[u8]) -> std::ops::ControlFlow<()>,
-    ) -> Result<(), StorageError> {
-        self.scan(space, prefix, from, &mut |key, _| visit(&key))
-    }
-
     /// Like [`scan`](Storage::scan), but ends before the key `before`, unless that is empty. A
     /// store then need not step over the deleted keys after it.
     ///
@@ -318,8 +304,8 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Queues one operation. Never blocks, because the thread that serves requests calls it.
     ///
-    /// If the operation writes an empty key, or exceeds [`KEY_BYTES_MAX`] or [`VALUE_BYTES_MAX`],
-    /// all its writes are dropped, and its [`Done`] gets [`StorageError::InvalidLength`].
+    /// If the operation writes a key or a value beyond the [limits](crate#limits), all its writes
+    /// are dropped, and its [`Done`] gets [`StorageError::InvalidLength`].
     ///
     /// # Errors
     /// [`StorageError::Busy`], [`StorageError::Refused`] and [`StorageError::Closed`]. `apply` is

@@ -6,7 +6,7 @@ use crate::DiskProblem;
 
 /// A commit takes no further operation once it has this many bytes, and an operation no further
 /// value.
-pub const COMMIT_BYTES_MAX: u64 = 4 * 1024 * 1024;
+pub(crate) const COMMIT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// A value up to this length counts as a tombstone, which may be longer than what it replaces.
 const TOMBSTONE_BYTES_MAX: u64 = 1024;

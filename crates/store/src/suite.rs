@@ -208,7 +208,9 @@ fn reads_accept_any_length(storage: &dyn Storage) {
             keys += 1;
             ControlFlow::Continue(())
         };
-        storage.scan_keys(Space::Records, prefix.as_bytes(), from.as_bytes(), &mut visit).unwrap();
+        storage
+            .scan_keys_before(Space::Records, prefix.as_bytes(), from.as_bytes(), &[], &mut visit)
+            .unwrap();
         assert_eq!(keys, count);
     }
     if let Ok(view) = storage.view() {

@@ -101,7 +101,9 @@ async fn scans_make_the_markers_go_also_after_a_restart() {
         }
         assert!(storage.stats().records > 3_000);
         eventually(|| {
-            storage.scan_keys(Space::Records, &[], &[], &mut |_| ControlFlow::Break(())).unwrap();
+            storage
+                .scan_keys_before(Space::Records, &[], &[], &[], &mut |_| ControlFlow::Break(()))
+                .unwrap();
             (storage.stats().records == 1).then_some(())
         });
     }

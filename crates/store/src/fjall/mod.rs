@@ -403,16 +403,6 @@ impl Storage for FjallStorage {
         self.scan_before(space, prefix, from, &[], visit)
     }
 
-    fn scan_keys(
-        &self,
-        space: Space,
-        prefix: &[u8],
-        from: &[u8],
-        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
-    ) -> Result<(), StorageError> {
-        self.scan_keys_before(space, prefix, from, &[], visit)
-    }
-
     fn scan_before(
         &self,
         space: Space,
