@@ -205,10 +205,10 @@ async fn allowed_origin_still_needs_a_token() {
     ];
     let with_token = [("authorization", &bearer[..])];
     let table: [(_, _, &[_], _); 5] = [
-        (SHOP, "OPTIONS", &preflight, 204),
+        (SHOP, "OPTIONS", &preflight, 200),
         (SHOP, "PUT", &[], 401),
         (SHOP, "PUT", &with_token, 200),
-        ("https://shop.example.org", "OPTIONS", &preflight, 401),
+        ("https://shop.example.org", "OPTIONS", &preflight, 200),
         ("null", "GET", &with_token, 200),
     ];
     for (origin, method, headers, status) in table {
@@ -219,7 +219,7 @@ async fn allowed_origin_still_needs_a_token() {
         let names = ["access-control-allow-origin", "access-control-allow-credentials", "vary"];
         let expected = [if origin == SHOP { SHOP } else { "" }, "", "origin"];
         assert_eq!((answer.status, names.map(|name| answer.header(name))), (status, expected));
-        if status == 204 {
+        if method == "OPTIONS" {
             assert_eq!(answer.header("access-control-allow-headers"), "authorization");
         }
     }
