@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dynkv_gossip::{Config, Effect, Gossip, GrowSet, Incarnation, Latest};
+use dynkv_gossip::{Config, Effect, Gossip, GrowSet, Incarnation, Latest, Limits, VersionedMap};
 use dynkv_net::slack::slack;
 use dynkv_proto::{Announcement, Configuration, DecodeError, Level, NodeInfo, NodeLoad};
 use dynkv_replica::env::Env;
@@ -73,13 +73,17 @@ impl GossipState {
         let level = cluster.knows;
         let announcement =
             Announcement { address, disk, version, load: NodeLoad::default(), level };
-        let mut entries = GrowSet::new();
+        // QUIC carries longer messages than the datagrams for which the defaults are made.
+        let mut limits = Limits::default();
+        limits.message_bytes_max = 64 * 1024;
+        let mut entries = GrowSet::with_limits(limits);
         for entry in cluster.view().history.entries() {
             // The set has room for as many entries as the history.
             let _ = entries.insert(entry.clone().into());
         }
         let run = Incarnation { boot, nonce };
         let mut configurations = CarriedConfigurations::default();
+        configurations.map = VersionedMap::with_limits(limits);
         for Configuration { partition, epoch, members } in cluster.partitions.all() {
             // The map has room for all partitions.
             let _ = configurations
@@ -87,6 +91,7 @@ impl GossipState {
                 .insert(partition, Latest { version: epoch, value: Holders(members) });
         }
         let mut config = Config::default();
+        config.message_bytes_max = limits.message_bytes_max;
         config.detector.pause += slack();
         let gossip = Gossip::new(config, Id(id), run, [], (entries, configurations));
         let identity = Identity::new(nonce);
