@@ -26,28 +26,25 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
     let socket = UdpSocket::bind(me)?;
 
-    // Messages must fit into datagrams.
-    let (mut config, mut limits) = (Config::default(), Limits::default());
-    config.message_bytes_max = 8 * 1024;
-    limits.message_bytes_max = 8 * 1024;
     // The time is a good boot counter if there is no disk: a later process has a greater one.
     let boot = SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
     let incarnation = Incarnation { boot, nonce: RandomState::new().build_hasher().finish() };
-    let lines: GrowSet<String> = GrowSet::with_limits(limits);
-    let mut node = Gossip::new(config, *me, incarnation, seeds.iter().copied(), lines);
+    let lines: GrowSet<String> = GrowSet::new();
+    let mut node = Gossip::new(Config::default(), *me, incarnation, seeds.iter().copied(), lines);
 
     let (sender, typed) = mpsc::channel();
     std::thread::spawn(move || {
         std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
     });
 
+    let line_bytes_max = Limits::default().message_bytes_max;
     let start = Instant::now();
     let mut datagram = vec![0; 64 * 1024];
     let mut printed = BTreeSet::new();
     loop {
         for line in typed.try_iter() {
-            if line.len() > limits.message_bytes_max {
-                eprintln!("not shared: a line has at most {} bytes", limits.message_bytes_max);
+            if line.len() > line_bytes_max {
+                eprintln!("not shared: a line has at most {line_bytes_max} bytes");
             } else {
                 node.payload_mut().insert(format!("{me}: {line}"))?;
             }

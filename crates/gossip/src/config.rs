@@ -38,7 +38,7 @@ pub struct Config {
     /// [`NodeState::BYTES_MAX`](crate::NodeState::BYTES_MAX). Default: 4 KiB.
     pub state_bytes_max: usize,
     /// The greatest number of bytes of states in a message. The payload has its own
-    /// [`Limits`](crate::Limits). Default: 64 KiB, which is too much for a UDP datagram.
+    /// [`Limits`](crate::Limits). Default: 8 KiB, so that a message fits a UDP datagram.
     pub message_bytes_max: usize,
     /// The greatest number of messages in an exchange, including the opening. The next exchange
     /// continues with the rest. Less than 16 counts as 16, since finding one difference may take
@@ -56,7 +56,7 @@ impl Default for Config {
             denial_timeout: Duration::from_millis(4_500),
             nodes_max: 10_000,
             state_bytes_max: 4 * 1024,
-            message_bytes_max: 64 * 1024,
+            message_bytes_max: 8 * 1024,
             steps_max: 64,
             detector: DetectorConfig::default(),
         }

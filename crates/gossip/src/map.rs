@@ -18,14 +18,14 @@ pub struct Limits {
     /// Default: 100,000.
     pub entries_max: usize,
     /// The greatest number of bytes of values in a message, measured by [`Versioned::size_bytes`].
-    /// A larger value is sent alone, and keys and digests come on top. Default: 64 KiB, which is
-    /// too much for a UDP datagram.
+    /// A larger value is sent alone. Keys and digests come on top, and a limit above the default
+    /// allows more of them. Default: 8 KiB, so that a message fits a UDP datagram.
     pub message_bytes_max: usize,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { entries_max: 100_000, message_bytes_max: 64 * 1024 }
+        Self { entries_max: 100_000, message_bytes_max: 8 * 1024 }
     }
 }
 

@@ -189,6 +189,15 @@ impl<'a, K: Hash + Clone + Eq, V: Versioned> Answer<'a, K, V> {
         }
     }
 
+    /// Whether a leaf with this many entries fits. Leaves and wanted keys together name one key for
+    /// each 32 bytes of the limit, because 1,024 long keys alone would exceed a UDP datagram.
+    fn has_room_for_leaf(&self, entries: usize) -> bool {
+        let MapMessage { leaves, wanted, .. } = &self.message;
+        let keys_max = (self.map.limits().message_bytes_max / 32).max(Message::<K, V>::WANTED_MAX);
+        let listed: usize = leaves.iter().map(|leaf| leaf.entries.len()).sum();
+        leaves.len() < Message::<K, V>::PARTS_MAX && wanted.len() + listed + entries <= keys_max
+    }
+
     /// Compares with a peer that has exactly `entries` under `prefix`.
     fn compare(
         &mut self,
@@ -235,10 +244,10 @@ impl<'a, K: Hash + Clone + Eq, V: Versioned> Answer<'a, K, V> {
             self.map.range(prefix.range()).take(LEAF_ENTRIES_MAX + 1).count() <= LEAF_ENTRIES_MAX;
         let count = self.message.branches.len();
         if few || prefix.is_deepest() {
-            if self.message.leaves.len() < Message::<K, V>::PARTS_MAX {
-                let entries = self.map.range(prefix.range()).take(LEAF_ENTRIES_MAX);
-                let entries =
-                    entries.map(|(_, slot)| (slot.key.clone(), slot.value.version())).collect();
+            let entries = self.map.range(prefix.range()).take(LEAF_ENTRIES_MAX);
+            let entries: Vec<_> =
+                entries.map(|(_, slot)| (slot.key.clone(), slot.value.version())).collect();
+            if self.has_room_for_leaf(entries.len()) {
                 self.message.leaves.push(Leaf { prefix, entries });
             } else {
                 self.add_branch(prefix);

@@ -48,8 +48,10 @@ fn faults(loss: f64, pause: Duration) -> Faults {
 /// A cluster in which all nodes know each other and nothing happens.
 fn cluster(nodes: u32, seed: u64) -> World<Set> {
     let mut world = World::new(seed, faults(0.0, Duration::ZERO));
+    let mut config = Config::default();
+    config.message_bytes_max = 64 * 1024;
     for id in 0..nodes {
-        let process = world.start(Config::default(), id, 1, &[0, 1, 2], Set::new());
+        let process = world.start(config, id, 1, &[0, 1, 2], Set::new());
         world.node_mut(process).set_state(vec![0; STATE_BYTES]).expect("short");
     }
     while !world.alive().all(|node| node.states().len() == nodes as usize) {

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dynkv_gossip::{
-    Config, Effect, Exchange, Gossip, GrowSet, Incarnation, Latest, Limits, Message,
-};
+use dynkv_gossip::{Config, Effect, Exchange, Gossip, GrowSet, Incarnation, Latest, Message};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -318,36 +316,36 @@ fn large_value_reaches_30_nodes_in_two_seconds() {
     assert!((29..90).contains(&copies), "{copies}");
 }
 
-/// How many of 300 strings of 1 KB reach a second node, if messages must fit into UDP datagrams.
-fn strings_over_udp(limits: Limits) -> usize {
-    const DATAGRAM_BYTES_MAX: usize = 65_507;
-    let run = Incarnation { boot: 1, nonce: 1 };
-    let start =
-        |id| Gossip::new(Config::default(), id, run, [1 - id], GrowSet::with_limits(limits));
-    let mut nodes = [0_u8, 1].map(start);
-    for number in 0..300 {
-        nodes[0].payload_mut().insert(format!("{number:1000}")).unwrap();
-    }
-    for now in (0..10).map(|round| SECOND * round) {
-        let mut effects = Vec::new();
-        for (id, node) in (0..).zip(&mut nodes) {
-            effects.extend(node.tick(now).into_iter().map(|effect| (id, effect)));
-        }
-        while let Some((from, effect)) = effects.pop() {
-            let Effect::Send { to, message } = effect else { continue };
-            if message.to_bytes().len() <= DATAGRAM_BYTES_MAX {
-                let more = nodes[usize::from(to)].handle(from, message, now);
-                effects.extend(more.into_iter().map(|effect| (to, effect)));
-            }
-        }
-    }
-    nodes[1].payload().len()
-}
-
+/// Two nodes with the longest ids of a ring disagree about 3,000 nodes and 3,000 elements.
 #[test]
-fn only_lowered_limits_fit_into_datagrams() {
-    let mut limits = Limits::default();
-    assert!(strings_over_udp(limits) < 300);
-    limits.message_bytes_max = 8 * 1024;
-    assert_eq!(strings_over_udp(limits), 300);
+fn default_messages_fit_into_datagrams() {
+    const DATAGRAM_BYTES_MAX: usize = 65_507;
+    let id = |number: usize| format!("{number:064}");
+    let mut nodes = [0, 1].map(|side| {
+        let run = Incarnation { boot: 1, nonce: 1 };
+        let mut node = Gossip::new(Config::default(), id(side), run, [], GrowSet::new());
+        for number in 2..3_002 {
+            let boot = ((number + side) % 2) as u64;
+            node.introduce(id(number), boot, Vec::new(), Duration::ZERO);
+            let width = if number % 10 == 0 { 1_000 } else { 30 };
+            node.payload_mut().insert(format!("{side} {number:width$}")).unwrap();
+        }
+        node
+    });
+    for _ in 0..10 {
+        let mut next = Some(nodes[0].open());
+        let mut from = 0;
+        while let Some(message) = next {
+            let bytes = message.to_bytes().len();
+            assert!(bytes <= DATAGRAM_BYTES_MAX, "{bytes}");
+            let effects = nodes[1 - from].handle(id(from), message, Duration::ZERO);
+            next = effects.into_iter().find_map(|effect| match effect {
+                Effect::Send { message, .. } => Some(message),
+                _ => None,
+            });
+            from = 1 - from;
+        }
+    }
+    assert_eq!(nodes[0].states().digest(), nodes[1].states().digest());
+    assert_eq!(nodes.map(|node| node.payload().len()), [6_000, 6_000]);
 }

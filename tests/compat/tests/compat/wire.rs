@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use dynkv_gossip::{
-    Config, Digest, Effect, Gossip, GrowSet, Incarnation, Latest, Message, NodeState, Payload,
-    Stamp, VersionedMap,
+    Config, Digest, Effect, Gossip, GrowSet, Incarnation, Latest, Limits, Message, NodeState,
+    Payload, Stamp, VersionedMap,
 };
 use dynkv_merkle::{
     Comparison, Entry, Reply, Request, Roots, RootsReply, RootsRequest, Span, Tree,
@@ -45,8 +45,12 @@ type Carried = (GrowSet<u64>, VersionedMap<u32, Latest<String>>);
 
 /// A whole exchange between two nodes, and one message of each other kind.
 pub(crate) fn gossip_messages() -> Vec<Message<u32, <Carried as Payload>::Message>> {
+    // The limits of a node.
+    let mut limits = Limits::default();
+    limits.message_bytes_max = 64 * 1024;
     let mut nodes = [0, 1].map(|id: u32| {
-        let mut carried = Carried::default();
+        let mut carried: Carried =
+            (GrowSet::with_limits(limits), VersionedMap::with_limits(limits));
         for element in 0..20 {
             carried.0.insert(element + u64::from(id)).unwrap();
         }
