@@ -54,9 +54,10 @@ impl IgnoredReason {
         match error {
             RingError::LastNode { .. } => Self::LastNode,
             RingError::DuplicateNode { .. } => Self::AlreadyMember,
-            RingError::UnknownNode { .. } | RingError::Id(_) | RingError::Member(_) => {
-                Self::UnknownNode
-            }
+            RingError::UnknownNode { .. }
+            | RingError::Unsorted { .. }
+            | RingError::Id(_)
+            | RingError::Member(_) => Self::UnknownNode,
         }
     }
 }

@@ -68,16 +68,18 @@ pub struct Load {
 
 impl Ring {
     /// A ring of 256 partitions, each of which is stored on `replicas` nodes. `nodes` are ids or
-    /// [`Member`]s.
+    /// [`Member`]s, sorted by id as text: `n10` comes before `n2`.
     ///
-    /// The nodes join in their order. So if you make the ring anew with another node at the end of
-    /// the list, only the share of this node moves. Any other order gives another placement, and so
-    /// does the list of the nodes that remain after a [`leave`](Self::leave). To keep a ring over a
-    /// restart, save its [`History`](crate::History).
+    /// The order of joins decides the placement. Because only one order is accepted here, the same
+    /// nodes always give the same ring. For another order, use [`empty`](Self::empty) and
+    /// [`join`](Self::join).
+    ///
+    /// A ring that has been changed differs from a new ring of its present nodes. To keep a ring
+    /// over a restart, save its [`History`](crate::History).
     ///
     /// # Errors
     ///
-    /// If an id is invalid or listed twice, or a member is invalid.
+    /// If an id is invalid, out of order or listed twice, or a member is invalid.
     ///
     /// # Examples
     ///
@@ -95,7 +97,12 @@ impl Ring {
     {
         let mut ring = Self::empty(PartitionCount::default(), replicas);
         for node in nodes {
-            ring.join(node)?;
+            let member = ring.check_new(node.try_into()?)?;
+            // Sorting here would silently misplace the keys of a ring that has another order.
+            if ring.members().last().is_some_and(|last| last.id > member.id) {
+                return Err(RingError::Unsorted { node: member.id });
+            }
+            ring.add(member);
         }
         Ok(ring)
     }
@@ -325,6 +332,11 @@ pub enum RingError {
         /// The node.
         node: NodeId,
     },
+    /// The nodes for [`Ring::new`] are not sorted by id.
+    Unsorted {
+        /// The first node that follows a greater id.
+        node: NodeId,
+    },
 }
 
 impl fmt::Display for RingError {
@@ -339,6 +351,11 @@ impl fmt::Display for RingError {
             Self::LastNode { node } => {
                 write!(f, "node {node} is the last one on the ring; let another node join first")
             }
+            Self::Unsorted { node } => write!(
+                f,
+                "node {node} is out of order; for a new ring, sort the ids as text; for a ring \
+                 that has data, keep the order and use `Ring::empty` and `join`"
+            ),
         }
     }
 }

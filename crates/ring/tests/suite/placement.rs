@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynkv_ring::{Member, NodeId, PartitionCount, PartitionId, Ring, Spread};
+use dynkv_ring::{Member, NodeId, PartitionCount, PartitionId, Ring, RingError, Spread};
 use proptest::prelude::*;
 
 use crate::common::{cluster, id, member};
@@ -368,7 +368,21 @@ fn list_of_nodes_does_not_restore_a_ring() {
     let copies = |from: &Ring, to: &Ring| from.diff(to).unwrap().transfers().count();
     let mut ring = of(&["n1", "n2", "n3", "n4", "n5"]);
     assert_eq!(copies(&ring, &of(&["n1", "n2", "n3", "n4", "n5"])), 0);
-    assert!(copies(&ring, &of(&["n5", "n4", "n3", "n2", "n1"])) > 0);
     ring.leave("n1").unwrap();
     assert!(copies(&ring, &of(&["n2", "n3", "n4", "n5"])) > 0);
+}
+
+#[test]
+fn same_nodes_never_give_two_rings() {
+    let unsorted = |node: &str| Err(RingError::Unsorted { node: node.parse().unwrap() });
+    assert_eq!(Ring::new(["n2", "n1", "n3"], 2), unsorted("n1"));
+    assert_eq!(Ring::new(["n1", "n2", "n10"], 2), unsorted("n10"));
+    assert!(matches!(Ring::new(["n1", "n2", "n1"], 2), Err(RingError::DuplicateNode { .. })));
+
+    let sorted = ["n1", "n10", "n2"];
+    let mut joined = Ring::empty(PartitionCount::default(), 2);
+    for node in sorted {
+        joined.join(node).unwrap();
+    }
+    assert_eq!(Ring::new(sorted, 2), Ok(joined));
 }

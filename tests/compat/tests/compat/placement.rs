@@ -101,7 +101,8 @@ fn partitions_keep_their_replicas() {
     let member = |n: u32| {
         Member::new(id(&format!("n{n}"))).with_zone(format!("z{}", n % 4)).with_weight(1 + n % 3)
     };
-    let mut ring = Ring::new((0..100).map(member), 3).unwrap();
+    let mut ring = Ring::empty(PartitionCount::default(), 3);
+    (0..100).for_each(|n| ring.join(member(n)).unwrap());
     pins.text("100 nodes", table(&ring));
     (0..100).step_by(5).for_each(|n| ring.leave(member(n).id).unwrap());
     pins.text("20 of them have left", table(&ring));
