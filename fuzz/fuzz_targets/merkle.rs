@@ -40,7 +40,7 @@ fuzz_target!(|data: &[u8]| {
             let (other_store, other) = side(450, 7);
             let mut comparison = Comparison::new(&tree).peer_depth(7);
             for damage in data.chunks(64) {
-                let Some(request) = comparison.next_request(&tree) else { break };
+                let Some(request) = comparison.next_request(&tree).unwrap() else { break };
                 let correct = other.answer(&request, &other_store).expect("the same span");
                 let mut bytes = correct.to_bytes();
                 for (byte, mask) in bytes.iter_mut().skip(3).zip(damage) {

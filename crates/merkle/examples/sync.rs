@@ -53,16 +53,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     // The salt should be random; see its documentation.
     let mut comparison = Comparison::new(&here.tree).salt(0x5a17);
     let (mut differences, mut bytes) = (Vec::new(), 0);
-    while let Some(request) = comparison.next_request(&here.tree) {
+    while let Some(request) = comparison.next_request(&here.tree)? {
         let request = request.to_bytes();
         let reply = there.tree.answer(&Request::from_bytes(&request)?, &there.digests)?.to_bytes();
         bytes += request.len() + reply.len();
         let reply = Reply::from_bytes(&reply)?;
         comparison.handle(&here.tree, &here.digests, &reply, &mut differences)?;
-    }
-    // The loop also ends if a request was left without its reply.
-    if !comparison.is_done() {
-        return Err("the comparison is incomplete: repeat it".into());
     }
     println!("{} of 10,010 keys differ; finding them took {bytes} bytes", differences.len());
 

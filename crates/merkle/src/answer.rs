@@ -90,7 +90,7 @@ impl Tree {
     /// let (here, there) = (Tree::new(Span::ALL), Tree::new(Span::ALL));
     /// let nothing = BTreeMap::new();
     /// let mut comparison = Comparison::new(&here);
-    /// if let Some(request) = comparison.next_request(&here) {
+    /// if let Some(request) = comparison.next_request(&here)? {
     ///     assert_eq!(answer(&there, &request, &nothing), there.answer(&request, &nothing)?);
     /// }
     /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -10,7 +10,7 @@ use crate::message::{
     SUMS_MAX, step,
 };
 use crate::sketch::Density;
-use crate::{Entries, HandleError, ReplyError, Span, Tree};
+use crate::{Entries, HandleError, ReplyError, Span, Tree, Unanswered};
 
 /// A position at which two replicas differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -114,16 +114,20 @@ impl Comparison {
         self.in_flight.len()
     }
 
-    /// The next request for the peer. `None` if a reply must arrive first, or if there are no more.
+    /// The next request for the peer; `None` only when the comparison [is done](Self::is_done).
     /// `tree` is this side's.
     ///
-    /// Each request is returned once, so keep it until its reply arrives. Only
-    /// [`is_done`](Comparison::is_done) tells that all differences were found.
+    /// Each request is returned once, so keep it until its reply arrives.
+    ///
+    /// # Errors
+    ///
+    /// When a reply must arrive first. Nothing has changed then: wait for the reply, or send its
+    /// request again. To have several requests in flight, call this until it returns no request.
     ///
     /// # Panics
     ///
     /// If `tree` has another span than the one given to [`Comparison::new`].
-    pub fn next_request(&mut self, tree: &Tree) -> Option<Request> {
+    pub fn next_request(&mut self, tree: &Tree) -> Result<Option<Request>, Unanswered> {
         assert_eq!(tree.span(), self.span, "a comparison needs the tree of its span");
         let deepest = tree.depth().min(self.peer_depth);
         let query = match (self.leaves.pop(), self.nodes.last_key_value()) {
@@ -132,12 +136,13 @@ impl Comparison {
                 Query::Nodes(self.query_nodes(tree, depth, deepest))
             }
             (None, Some((&depth, _))) => Query::Leaves(self.query_leaves(tree, depth)),
-            (None, None) => return None,
+            (None, None) if self.in_flight.is_empty() => return Ok(None),
+            (None, None) => return Err(Unanswered),
         };
         let id = self.next_id;
         self.next_id = self.next_id.wrapping_add(1);
         self.in_flight.insert(id, query.clone());
-        Some(Request { id, span: self.span, salt: self.salt, query })
+        Ok(Some(Request { id, span: self.span, salt: self.salt, query }))
     }
 
     /// Processes the reply to a request, and appends the differences that it reports: at most
@@ -325,7 +330,7 @@ mod tests {
         let (mut found, mut count, mut requests) = (Vec::new(), 0, VecDeque::new());
         while !comparison.is_done() {
             while requests.len() < IN_FLIGHT {
-                let Some(request) = comparison.next_request(&here) else { break };
+                let Ok(Some(request)) = comparison.next_request(&here) else { break };
                 requests.push_back(request);
             }
             let reply = there.answer(&requests.pop_front().unwrap(), &yours).unwrap();

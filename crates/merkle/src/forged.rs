@@ -36,7 +36,7 @@ fn store() -> Store {
 fn check(answer: Answer, expected: Result<&[u128], ReplyError>) -> Comparison {
     let (store, tree) = (store(), tree(&store()));
     let mut comparison = Comparison::new(&tree).salt(SALT);
-    let request = comparison.next_request(&tree).unwrap();
+    let request = comparison.next_request(&tree).unwrap().unwrap();
     assert!(matches!(&request.query, Query::Nodes(query) if query.sums.len() == 16));
     let reply = Reply { id: 0, answer };
     assert_eq!(Reply::from_bytes(&reply.to_bytes()), Ok(reply.clone()));
@@ -71,8 +71,10 @@ fn lists_are_checked() {
     let own = (1..=5).map(|at| LEAF + 10 * at);
     let positions: Vec<u128> = own.chain(full.iter().map(|(position, _)| *position)).collect();
     let mut comparison = check(list(&[1, 2], &full), Ok(&positions));
-    let mut next = || match comparison.next_request(&tree(&store())).map(|next| next.query) {
-        Some(Query::Leaves(query)) => Some((query.leaves.from, query.leaves.list)),
+    let mut next = || match comparison.next_request(&tree(&store())) {
+        Ok(Some(Request { query: Query::Leaves(query), .. })) => {
+            Some((query.leaves.from, query.leaves.list))
+        }
         _ => None,
     };
     assert_eq!(next(), Some((Some(positions[positions.len() - 1] + 1), vec![1])));
@@ -97,7 +99,7 @@ fn sketches_are_checked() {
         [&[(3 * LEAF, 7), (3 * LEAF, 8)][..], &[(2 * LEAF, 7), (3 * LEAF, 7)], &[(LEAF + 10, 1)]]
     {
         let mut comparison = check(sketch(2, &[&same[..], wrong].concat()), Ok(&[]));
-        let request = comparison.next_request(&tree(&store())).unwrap();
+        let request = comparison.next_request(&tree(&store())).unwrap().unwrap();
         assert!(matches!(request.query, Query::Leaves(query) if query.leaves.list == [1, 3]));
     }
 }
@@ -109,7 +111,7 @@ fn unreadable_sketches_are_not_requested_for_ever() {
     for count in [3, 30, CELLS_MAX] {
         let mut comparison = Comparison::new(&tree);
         let (mut requests, mut found) = (0, Vec::new());
-        while let Some(Request { id, query, .. }) = comparison.next_request(&tree) {
+        while let Some(Request { id, query, .. }) = comparison.next_request(&tree).unwrap() {
             let cell = Cell { position: 1, digest: 2, check: 3, count: 1 };
             let sketch = Sketch { cells: vec![cell; count] };
             let content = Content::Sketch { leaves: 1, sketch };

@@ -136,7 +136,7 @@ pub use comparison::{Comparison, Difference};
 pub use entries::{Entries, Entry, ReadError};
 pub use message::{Reply, Request};
 pub use rebuild::Rebuild;
-pub use reply_error::{HandleError, ReplyError};
+pub use reply_error::{HandleError, ReplyError, Unanswered};
 pub use roots::{Roots, RootsDifference, RootsError, RootsReply, RootsRequest};
 pub use saved::LoadError;
 pub use span::Span;

@@ -1,8 +1,21 @@
-//! Why a reply is refused.
+//! Why a reply is refused, or missing.
 
 use core::{error, fmt};
 
 use crate::ReadError;
+
+/// A comparison cannot go on, because a request has no reply yet. Differences may be missing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unanswered;
+
+impl fmt::Display for Unanswered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a request has no reply yet; send it again, or begin a new comparison")
+    }
+}
+
+impl error::Error for Unanswered {}
 
 /// Why a reply was refused. No correct peer of this version sends such a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

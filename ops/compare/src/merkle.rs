@@ -73,7 +73,8 @@ fn ours(local: &Replica, peer: &Replica) -> Outcome {
     let mut comparison = Comparison::new(&local.tree).salt(1);
     while !comparison.is_done() {
         outcome.round_trips += 1;
-        let requests: Vec<_> = iter::from_fn(|| comparison.next_request(&local.tree)).collect();
+        let requests: Vec<_> =
+            iter::from_fn(|| comparison.next_request(&local.tree).ok()?).collect();
         for request in requests.iter().map(Request::to_bytes) {
             let reply = peer.tree.answer(&Request::from_bytes(&request).unwrap(), &peer.store);
             let reply = reply.unwrap().to_bytes();

@@ -36,7 +36,7 @@ impl Exchange {
     /// comparison is done.
     pub fn send_requests(&mut self, tree: &Tree, in_flight_max: usize) -> bool {
         while self.comparison.in_flight() < in_flight_max {
-            let Some(request) = self.comparison.next_request(tree) else { break };
+            let Ok(Some(request)) = self.comparison.next_request(tree) else { break };
             let request = request.to_bytes();
             self.count(request.len());
             self.requests += 1;

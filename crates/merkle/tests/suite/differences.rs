@@ -57,7 +57,7 @@ proptest! {
         while !comparison.is_done() {
             event = mix(event);
             if event % 3 > 0 || requests.is_empty() {
-                requests.extend(comparison.next_request(&here.tree));
+                requests.extend(comparison.next_request(&here.tree).unwrap_or(None));
             }
             let at = event as usize / 3 % requests.len();
             let reply = there.tree.answer(&requests[at], &there.store).unwrap();
@@ -169,19 +169,19 @@ fn repairing_the_differences_makes_trees_equal() {
 }
 
 #[test]
-fn skipped_request_leaves_the_comparison_undone() {
+fn skipped_reply_is_an_error_not_the_end() {
     let here = Side::new(Span::ALL, 5, keys(Span::ALL, 950));
     let there = Side::new(Span::ALL, 5, keys(Span::ALL, 1_000));
     let mut comparison = Comparison::new(&here.tree);
     let skipped = comparison.next_request(&here.tree).unwrap();
-    assert!(comparison.next_request(&here.tree).is_none() && !comparison.is_done());
+    assert!(comparison.next_request(&here.tree).is_err() && !comparison.is_done());
 
     let mut found = Vec::new();
-    let mut next = Some(skipped);
+    let mut next = skipped;
     while let Some(request) = next {
         let reply = there.tree.answer(&request, &there.store).unwrap();
         comparison.handle(&here.tree, &here.store, &reply, &mut found).unwrap();
-        next = comparison.next_request(&here.tree);
+        next = comparison.next_request(&here.tree).unwrap();
     }
     assert!(comparison.is_done());
     assert_eq!(found.len(), 50);

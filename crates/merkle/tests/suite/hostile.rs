@@ -22,7 +22,7 @@ fn correct_messages() -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
     let (here, there) = sides();
     let mut comparison = Comparison::new(&here.tree).peer_depth(8);
     let (mut requests, mut replies) = (Vec::new(), Vec::new());
-    while let Some(request) = comparison.next_request(&here.tree) {
+    while let Some(request) = comparison.next_request(&here.tree).unwrap() {
         let reply = there.tree.answer(&request, &there.store).unwrap();
         comparison.handle(&here.tree, &here.store, &reply, &mut Vec::new()).unwrap();
         requests.push(request.to_bytes());
@@ -110,7 +110,7 @@ proptest! {
         let (_, replies) = correct_messages();
         let mut comparison = Comparison::new(&here.tree).peer_depth(8);
         for (which, flips, near, kind) in damage {
-            let request = comparison.next_request(&here.tree);
+            let request = comparison.next_request(&here.tree).unwrap();
             let Some(request) = request else { break };
             let answer = there.tree.answer(&request, &there.store).unwrap();
             let mut bytes = match kind {
@@ -151,7 +151,7 @@ fn false_replies_end_after_bounded_requests() {
     for everything in [true, false] {
         let mut comparison = Comparison::new(&here.tree).peer_depth(10);
         let (mut requests, mut found, mut shallow) = (0, Vec::new(), 11);
-        while let Some(request) = comparison.next_request(&here.tree) {
+        while let Some(request) = comparison.next_request(&here.tree).unwrap() {
             requests += 1;
             assert!(requests < 2_000);
             // Version, kind, the id in one or two bytes, two bytes of span, eight of salt, depth.
@@ -183,7 +183,7 @@ fn false_replies_end_after_bounded_requests() {
 fn replies_without_a_request_are_refused() {
     let (here, there) = sides();
     let mut comparison = Comparison::new(&here.tree).peer_depth(8);
-    let request = comparison.next_request(&here.tree).unwrap();
+    let request = comparison.next_request(&here.tree).unwrap().unwrap();
     let reply = there.tree.answer(&request, &there.store).unwrap();
     let mut found = Vec::new();
     comparison.handle(&here.tree, &here.store, &reply, &mut found).unwrap();
@@ -198,6 +198,6 @@ fn request_for_another_span_is_refused() {
     let (here, _) = sides();
     let other = Side::new(Span::new(1, 0).unwrap(), 3, Default::default());
     let mut comparison = Comparison::new(&here.tree).peer_depth(8);
-    let request = comparison.next_request(&here.tree).unwrap();
+    let request = comparison.next_request(&here.tree).unwrap().unwrap();
     assert!(other.tree.answer(&request, &other.store).is_err());
 }

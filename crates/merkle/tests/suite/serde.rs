@@ -31,7 +31,7 @@ fn messages_round_trip() {
     let there = Side::new(Span::ALL, 11, keys(Span::ALL, 3500));
     let mut comparison = Comparison::new(&here.tree);
     let (mut found, mut largest) = (Vec::new(), 0);
-    while let Some(request) = comparison.next_request(&here.tree) {
+    while let Some(request) = comparison.next_request(&here.tree).unwrap() {
         check(&request, request.to_bytes().len());
         let reply = there.tree.answer(&request, &there.store).unwrap();
         check(&reply, reply.to_bytes().len());

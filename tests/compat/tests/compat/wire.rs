@@ -127,7 +127,7 @@ fn merkle_trees_keep_their_bytes_and_hashes() {
 
         let (mut comparison, mut found) = (Comparison::new(&tree).salt(7), Vec::new());
         for step in 0..16 {
-            let Some(request) = comparison.next_request(&tree) else { break };
+            let Some(request) = comparison.next_request(&tree).unwrap() else { break };
             let reply = peer.answer(&request, &peer_store).unwrap();
             pin!(pins, format!("{name}: request {step}"), Request, request);
             pin!(pins, format!("{name}: reply {step}"), Reply, reply);
