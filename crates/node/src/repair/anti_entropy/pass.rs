@@ -165,7 +165,7 @@ impl Descent {
         let request = comparison.next_request(&tree);
         // Writes would have to copy the tree during the call.
         drop(tree);
-        let Some(request) = request else { return Ok(false) };
+        let Ok(Some(request)) = request else { return Ok(false) };
         let body = pass.call(&TreeCompare { exact: exact.is_some() }, request.to_bytes()).await?;
         let reply = Reply::from_bytes(&body).map_err(|error| CompareError::answer(peer, error))?;
         let partition = self.partition;
