@@ -10,8 +10,8 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// A value with a binary form: node ids, and everything that a payload sends.
 ///
-/// Implemented for unsigned integers, bytes, strings, socket addresses, options, tuples, and the
-/// types of this crate. Your own type implements it by means of these:
+/// Implemented for `bool`, unsigned integers, bytes, strings, socket addresses, options, tuples,
+/// and the types of this crate. Your own type implements it by means of these:
 ///
 /// ```
 /// use dynkv_gossip::Codec;
@@ -66,6 +66,16 @@ impl Codec for u8 {
 
     fn decode(from: &mut &[u8]) -> Option<Self> {
         take(from, 1).map(|byte| byte[0])
+    }
+}
+
+impl Codec for bool {
+    fn encode(&self, to: &mut Vec<u8>) {
+        to.push(u8::from(*self));
+    }
+
+    fn decode(from: &mut &[u8]) -> Option<Self> {
+        u8::decode(from)?.try_into().ok()
     }
 }
 

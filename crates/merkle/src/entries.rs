@@ -21,6 +21,9 @@ impl Entry {
     /// The entry of a key: the hash of the key as its position, and the hash of the value as its
     /// digest (both xxh3-128).
     ///
+    /// It suits keys that nothing else places, as in a tree of [`Span::ALL`](crate::Span::ALL). A
+    /// ring hashes keys in another way, so the trees of its partitions need [`Entry::at`].
+    ///
     /// Choose your own position and digest if attackers can choose keys or values, since xxh3 is
     /// not made to withstand them, or if a digest is at hand anyway.
     ///
@@ -33,7 +36,14 @@ impl Entry {
     /// ```
     #[must_use]
     pub fn of(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        Self { position: xxh3_128(key.as_ref()), digest: xxh3_128(value.as_ref()) }
+        Self::at(xxh3_128(key.as_ref()), value)
+    }
+
+    /// The entry of a key that has a position already, such as the `Position` of `dynkv-ring`. The
+    /// digest is the hash of the value (xxh3-128).
+    #[must_use]
+    pub fn at(position: impl Into<u128>, value: impl AsRef<[u8]>) -> Self {
+        Self { position: position.into(), digest: xxh3_128(value.as_ref()) }
     }
 }
 

@@ -56,7 +56,12 @@ pub struct OutsideSpan {
 impl fmt::Display for OutsideSpan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { position, span } = self;
-        write!(f, "position {position:032x} is not in span {span}; update the tree that covers it")
+        write!(
+            f,
+            "position {position:032x} is not in span {span}; update the tree that covers it; if a \
+             ring has chosen the tree, pass the ring's position to `Entry::at`, because \
+             `Entry::of` has another hash"
+        )
     }
 }
 

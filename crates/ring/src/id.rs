@@ -115,6 +115,14 @@ impl fmt::Debug for NodeId {
     }
 }
 
+/// The bytes of the id as a `str`. Needs the feature `vclock`.
+#[cfg(feature = "vclock")]
+impl dynkv_vclock::Canonical for NodeId {
+    fn canonical_into(&self, sink: &mut impl FnMut(&[u8])) {
+        self.as_str().canonical_into(sink);
+    }
+}
+
 #[cfg(feature = "serde")]
 impl serde::Serialize for NodeId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

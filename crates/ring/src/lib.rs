@@ -9,6 +9,8 @@ mod decode_error;
 mod diff;
 mod fallbacks;
 mod founding;
+#[cfg(feature = "gossip")]
+mod gossip_impls;
 mod history;
 mod host;
 mod id;

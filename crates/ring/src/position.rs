@@ -61,6 +61,12 @@ impl<K: AsRef<[u8]> + ?Sized> From<&K> for Position {
     }
 }
 
+impl From<Position> for u128 {
+    fn from(position: Position) -> Self {
+        position.0
+    }
+}
+
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
@@ -92,6 +98,32 @@ impl PartitionId {
         let first = u128::from(self.0 % count.get()).checked_shl(width).unwrap_or(0);
         let last = first | u128::MAX.checked_shr(count.bits()).unwrap_or(0);
         Position(first)..=Position(last)
+    }
+
+    /// The [`positions`](Self::positions) of this partition as the span of a Merkle tree. Needs the
+    /// feature `merkle`.
+    ///
+    /// Make the tree's entries with [`Entry::at`](dynkv_merkle::Entry::at) from the [`Position`] of
+    /// their keys. The tree refuses an entry whose position belongs to another partition.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use dynkv_merkle::{Entry, Tree};
+    /// use dynkv_ring::{PartitionCount, Position};
+    ///
+    /// let count = PartitionCount::new(256)?;
+    /// let position = Position::from("alice");
+    /// let span = position.partition(count).span(count);
+    /// let tree = Tree::from_entries(span, 0, [Entry::at(position, "milk")])?;
+    /// assert_eq!(tree.len(), 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[cfg(feature = "merkle")]
+    #[must_use]
+    pub fn span(self, count: PartitionCount) -> dynkv_merkle::Span {
+        dynkv_merkle::Span::new(count.bits() as u8, self.0 % count.get())
+            .expect("a count has at most 16 bits")
     }
 }
 

@@ -48,6 +48,13 @@ macro_rules! integers {
 
 integers!(u8 u16 u32 u64 u128 i8 i16 i32 i64 i128);
 
+/// One byte, 0 or 1.
+impl Canonical for bool {
+    fn canonical_into(&self, sink: &mut impl FnMut(&[u8])) {
+        u8::from(*self).canonical_into(sink);
+    }
+}
+
 fn length_into(length: usize, sink: &mut impl FnMut(&[u8])) {
     // No platform has a usize of more than 64 bits.
     (length as u64).canonical_into(sink);

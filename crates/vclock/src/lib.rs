@@ -177,6 +177,9 @@
 //! `serde` (off by default) implements `Serialize` and `Deserialize` as short sequences without
 //! field names. Input is normalized or refused, so hostile input cannot break an invariant. It
 //! takes memory in proportion to the input, which the caller should limit.
+//!
+//! `gossip` (off by default) adds `Siblings::to_bytes` and `Siblings::from_bytes`, and implements
+//! the `Codec` of `dynkv-gossip` for siblings and contexts.
 
 #![no_std]
 
@@ -184,6 +187,8 @@ extern crate alloc;
 
 mod canonical;
 mod causality;
+#[cfg(feature = "gossip")]
+mod codec;
 mod context;
 mod dot;
 mod hybrid;
@@ -194,6 +199,8 @@ mod vector_clock;
 
 pub use canonical::Canonical;
 pub use causality::Causality;
+#[cfg(feature = "gossip")]
+pub use codec::DecodeError;
 pub use context::CausalContext;
 pub use dot::Dot;
 pub use hybrid::{HybridClock, HybridTime, SkewError};

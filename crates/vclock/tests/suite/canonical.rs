@@ -20,6 +20,7 @@ fn digest<V>(state: &Siblings<u8, V>) -> Vec<u8> {
 
 #[test]
 fn canonical_bytes_are_pinned() {
+    assert_eq!(bytes(&(false, true)), [0, 1]);
     assert_eq!(bytes(&0x0102u16), [1, 2]);
     assert_eq!(bytes(&-2i32), [0xff, 0xff, 0xff, 0xfe]);
     assert_eq!(bytes("ab"), [0, 0, 0, 0, 0, 0, 0, 2, b'a', b'b']);

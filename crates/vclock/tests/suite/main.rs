@@ -1,6 +1,8 @@
 //! Checks the crate's operations against plain sets of events.
 
 mod canonical;
+#[cfg(feature = "gossip")]
+mod codec;
 mod context;
 mod histories;
 mod hybrid;

@@ -56,14 +56,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("dynkv-state", &["dynkv-vclock"]),
     ("dynkv-partition", &["dynkv-vclock"]),
-    ("dynkv-ring", &[]),
-    ("dynkv-vclock", &[]),
+    ("dynkv-ring", &["dynkv-gossip", "dynkv-merkle", "dynkv-vclock"]),
+    ("dynkv-vclock", &["dynkv-gossip"]),
     ("dynkv-merkle", &[]),
     ("dynkv-gossip", &[]),
     ("dynkv-quorum", &[]),
     ("dynkv-pace", &[]),
     ("dynkv-store", &["dynkv-ring"]),
 ];
+
+/// Packages that stand alone: only a feature that a user turns on joins them with another package.
+const ALONE: [&str; 4] = ["dynkv-ring", "dynkv-vclock", "dynkv-merkle", "dynkv-gossip"];
 
 /// Libraries that only one package may use, even for development.
 const HIDDEN: &[(&str, &str)] = &[
@@ -133,6 +136,23 @@ fn packages_depend_on_lower_layers_only() {
                     package.name,
                     dependency.name
                 );
+            }
+        }
+    }
+}
+
+#[test]
+fn small_packages_are_joined_by_features_only() {
+    let metadata = metadata();
+    for package in members(&metadata) {
+        let name = package.name.as_str();
+        if !ALONE.contains(&name) {
+            continue;
+        }
+        assert!(!package.features.contains_key("default"), "{name} has default features");
+        for dependency in &package.dependencies {
+            if dependency.kind != DependencyKind::Development && dependency.path.is_some() {
+                assert!(dependency.optional, "{name}: {} must be optional", dependency.name);
             }
         }
     }
