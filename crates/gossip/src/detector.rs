@@ -136,8 +136,7 @@ impl PhiAccrual {
 
     /// A detector for a node that sends no heartbeats. Its silence means nothing, and only failed
     /// calls raise phi.
-    #[must_use]
-    pub fn for_calls(config: DetectorConfig, now: Duration) -> Self {
+    pub(crate) fn for_calls(config: DetectorConfig, now: Duration) -> Self {
         Self { mean: f64::INFINITY, ..Self::new(config, Duration::ZERO, now) }
     }
 
@@ -177,13 +176,6 @@ impl PhiAccrual {
         }
     }
 
-    /// Removes `gap` from the silence until `now`, because the observing node itself was paused.
-    pub fn discount_pause(&mut self, gap: Duration, now: Duration) {
-        for last in [&mut self.last_alive, &mut self.last_heartbeat] {
-            *last = last.saturating_add(gap).min(now.max(*last));
-        }
-    }
-
     /// The suspicion of the node: at least 0, growing while the node is silent.
     #[must_use]
     pub fn phi(&self, now: Duration) -> f64 {
@@ -211,12 +203,6 @@ impl PhiAccrual {
     #[must_use]
     pub fn last_alive(&self) -> Duration {
         self.last_alive
-    }
-
-    /// The estimated mean interval between heartbeats; the longest duration if there are none.
-    #[must_use]
-    pub fn mean_interval(&self) -> Duration {
-        Duration::try_from_secs_f64(self.mean.max(0.0)).unwrap_or(Duration::MAX)
     }
 
     /// The mean, but never 0: after many heartbeats at one instant, any silence would be

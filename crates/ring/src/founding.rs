@@ -26,7 +26,7 @@ pub struct Founding {
 
 impl Founding {
     /// The longest name of a cluster, in bytes.
-    pub const MAX_CLUSTER_LEN: usize = 64;
+    pub(crate) const MAX_CLUSTER_LEN: usize = 64;
     /// The greatest number of replicas.
     pub const MAX_REPLICAS: u8 = 16;
     /// The greatest number of founding members; more can join later.

@@ -145,9 +145,8 @@ impl History {
     }
 
     /// The entries in order.
-    #[must_use]
-    pub fn entries(&self) -> Entries<'_> {
-        Entries(self.entries.iter())
+    pub fn entries(&self) -> btree_set::Iter<'_, Entry> {
+        self.entries.iter()
     }
 
     /// Whether the entry is in the history.
@@ -307,36 +306,12 @@ impl fmt::Debug for History {
 
 impl<'a> IntoIterator for &'a History {
     type Item = &'a Entry;
-    type IntoIter = Entries<'a>;
+    type IntoIter = btree_set::Iter<'a, Entry>;
 
-    fn into_iter(self) -> Entries<'a> {
+    fn into_iter(self) -> Self::IntoIter {
         self.entries()
     }
 }
-
-/// The entries of a [`History`] in order.
-#[derive(Debug, Clone)]
-pub struct Entries<'a>(btree_set::Iter<'a, Entry>);
-
-impl<'a> Iterator for Entries<'a> {
-    type Item = &'a Entry;
-
-    fn next(&mut self) -> Option<&'a Entry> {
-        self.0.next()
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        self.0.size_hint()
-    }
-}
-
-impl DoubleEndedIterator for Entries<'_> {
-    fn next_back(&mut self) -> Option<Self::Item> {
-        self.0.next_back()
-    }
-}
-
-impl ExactSizeIterator for Entries<'_> {}
 
 /// Why entries cannot be added to a history. Nothing has been added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -28,7 +28,7 @@ pub use change::{Change, Entry, InvalidChange};
 pub use decode_error::DecodeError;
 pub use diff::{IncomparableRings, PartitionChange, RingDiff, Transfer};
 pub use founding::{Founding, FoundingId, InvalidFoundingId};
-pub use history::{Entries, History, HistoryError};
+pub use history::{History, HistoryError};
 pub use host::{HostId, most_hosts};
 pub use id::{InvalidNodeId, NodeId};
 pub use ignored::{Ignored, IgnoredReason};

@@ -39,7 +39,7 @@ impl Member {
     /// The longest name of a zone or a host, in bytes.
     pub const MAX_DOMAIN_LEN: usize = 64;
     /// The zone of members that name none.
-    pub const DEFAULT_ZONE: &'static str = "default";
+    const DEFAULT_ZONE: &'static str = "default";
 
     /// A member of weight 1 in the default zone, on a host of its own.
     #[must_use]

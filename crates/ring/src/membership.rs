@@ -181,7 +181,7 @@ impl Membership {
     }
 
     /// The number of replicas before the founding.
-    pub const DEFAULT_REPLICAS: u8 = 3;
+    const DEFAULT_REPLICAS: u8 = 3;
 
     /// Whether the history has a founding. Before it the ring is empty.
     #[must_use]

@@ -36,8 +36,7 @@ impl Regions {
     }
 
     /// The region of a zone.
-    #[must_use]
-    pub fn of_zone(&self, zone: &str) -> Option<&str> {
+    fn of_zone(&self, zone: &str) -> Option<&str> {
         self.zones.get(zone).map(String::as_str)
     }
 

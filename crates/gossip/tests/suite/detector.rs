@@ -33,7 +33,6 @@ enum Event {
     Heartbeat,
     Success,
     Failure,
-    DiscountPause(u64),
 }
 
 fn event() -> impl Strategy<Value = (u64, Event)> {
@@ -41,7 +40,6 @@ fn event() -> impl Strategy<Value = (u64, Event)> {
         4 => Just(Event::Heartbeat),
         2 => Just(Event::Success),
         2 => Just(Event::Failure),
-        1 => (0..100_000u64).prop_map(Event::DiscountPause),
     ];
     (prop_oneof![0..3_000u64, 0..1_000_000u64], event)
 }
@@ -51,7 +49,6 @@ fn apply(node: &mut PhiAccrual, event: &Event, now: Duration) {
         Event::Heartbeat => node.heartbeat(now),
         Event::Success => node.success(now),
         Event::Failure => node.failure(now),
-        Event::DiscountPause(gap) => node.discount_pause(ms(*gap), now),
     }
 }
 
