@@ -10,9 +10,9 @@ use crate::news::{News, RECEIVERS};
 use crate::peers::Peers;
 use crate::random::Random;
 use crate::watch::{Step, Watch};
+use crate::wire::Exchange;
 use crate::{
-    Config, Counters, Effect, Exchange, Incarnation, Message, NodeState, Payload, VersionedMap,
-    reconcile,
+    Config, Counters, Effect, Incarnation, Message, NodeState, Payload, VersionedMap, reconcile,
 };
 
 /// In a round, a node also contacts a seed or a dead node with a probability of at least one in

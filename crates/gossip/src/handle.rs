@@ -5,8 +5,8 @@ use core::hash::Hash;
 use core::time::Duration;
 
 use crate::gossip::Effects;
-use crate::map_message::MapMessage;
-use crate::{Effect, Exchange, Gossip, Incarnation, Message, NodeState, Payload, Stamp, reconcile};
+use crate::wire::{Exchange, MapMessage};
+use crate::{Effect, Gossip, Incarnation, Message, NodeState, Payload, Stamp, reconcile};
 
 /// The least value of [`Config::steps_max`](crate::Config::steps_max).
 const STEPS_MIN: u16 = 16;

@@ -126,7 +126,7 @@
 //! | length of a state | [`Config::state_bytes_max`] | refused; [`Counters::states_refused`] |
 //! | entries of a set or map | [`Limits::entries_max`] | refused; [`VersionedMap::refused`] |
 //! | bytes of values in a message | [`Limits::message_bytes_max`] or one value | next message |
-//! | other parts of a message | [`MapMessage`]'s constants | next message or exchange |
+//! | other parts of a message | [`wire::MapMessage`]'s constants | next message or exchange |
 //! | messages in an exchange | [`Config::steps_max`] | next exchange |
 //! | answers to a message | 1 | |
 //!
@@ -166,11 +166,17 @@ pub use detector::{DetectorConfig, PhiAccrual};
 pub use digest::Digest;
 pub use gossip::Gossip;
 pub use map::{Limits, MapFull, VersionedMap};
-pub use map_message::{Branch, Leaf, MapMessage, Prefix};
-pub use message::{Effect, Exchange, Message};
+pub use message::{Effect, Message};
 pub use message_codec::DecodeError;
 pub use own_state::SetStateError;
 pub use payload::{Payload, Reply};
-pub use set::{GrowSet, Unversioned};
+pub use set::GrowSet;
 pub use state::{Incarnation, NodeState, Stamp};
 pub use versioned::{Element, Latest, Versioned};
+
+/// The parts of a [`Message`]. Only a program that inspects or builds messages needs them.
+pub mod wire {
+    pub use crate::map_message::{Branch, Leaf, MapMessage, Prefix};
+    pub use crate::message::Exchange;
+    pub use crate::set::Unversioned;
+}

@@ -4,10 +4,8 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::codec::{decode_list, encode_list, take};
-use crate::{
-    Branch, Codec, Digest, Exchange, Incarnation, Latest, Leaf, MapMessage, Message, NodeState,
-    Prefix, Stamp, Unversioned,
-};
+use crate::wire::{Branch, Exchange, Leaf, MapMessage, Prefix, Unversioned};
+use crate::{Codec, Digest, Incarnation, Latest, Message, NodeState, Stamp};
 
 impl<N: Codec, M: Codec> Message<N, M> {
     /// The message as bytes, for any transport.

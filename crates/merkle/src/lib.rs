@@ -130,14 +130,26 @@ mod span;
 mod tree;
 mod wire;
 
-pub use answer::{AnswerError, PendingAnswer};
-pub use codec::DecodeError;
+pub use answer::PendingAnswer;
 pub use comparison::{Comparison, Difference};
-pub use entries::{Entries, Entry, ReadError};
+pub use entries::{Entries, Entry};
 pub use message::{Reply, Request};
 pub use rebuild::Rebuild;
-pub use reply_error::{HandleError, ReplyError, Unanswered};
-pub use roots::{Roots, RootsDifference, RootsError, RootsReply, RootsRequest};
-pub use saved::LoadError;
+pub use roots::{Roots, RootsDifference, RootsReply, RootsRequest};
 pub use span::Span;
-pub use tree::{OutsideSpan, Tree};
+pub use tree::Tree;
+
+// The module keeps the errors off the front page. Every error has a short path, too.
+#[doc(no_inline)]
+pub use self::errors::*;
+
+/// Why an entry, a message or a saved tree is refused.
+pub mod errors {
+    pub use crate::answer::AnswerError;
+    pub use crate::codec::DecodeError;
+    pub use crate::entries::ReadError;
+    pub use crate::reply_error::{HandleError, ReplyError, Unanswered};
+    pub use crate::roots::RootsError;
+    pub use crate::saved::LoadError;
+    pub use crate::tree::OutsideSpan;
+}

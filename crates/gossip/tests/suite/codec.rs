@@ -3,10 +3,8 @@
 use std::fmt::Debug;
 use std::net::SocketAddr;
 
-use dynkv_gossip::{
-    Branch, Codec, Config, Digest, Exchange, Incarnation, Latest, Leaf, MapMessage, Message,
-    NodeState, Prefix, Stamp,
-};
+use dynkv_gossip::wire::{Branch, Exchange, Leaf, MapMessage, Prefix};
+use dynkv_gossip::{Codec, Config, Digest, Incarnation, Latest, Message, NodeState, Stamp};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dynkv_gossip::{Config, Effect, Exchange, Gossip, GrowSet, Incarnation, Latest, Message};
+use dynkv_gossip::wire::Exchange;
+use dynkv_gossip::{Config, Effect, Gossip, GrowSet, Incarnation, Latest, Message};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use dynkv_gossip::wire::{Branch, Exchange, Leaf, MapMessage, Prefix};
 use dynkv_gossip::{
-    Branch, Config, Digest, Effect, Exchange, Gossip, Incarnation, Latest, Leaf, MapMessage,
-    Message, NodeState, Prefix, SetStateError, Stamp,
+    Config, Digest, Effect, Gossip, Incarnation, Latest, Message, NodeState, SetStateError, Stamp,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;

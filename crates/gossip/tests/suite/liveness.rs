@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dynkv_gossip::{Config, Effect, Exchange, Gossip, GrowSet, Incarnation, Message, Payload};
+use dynkv_gossip::wire::Exchange;
+use dynkv_gossip::{Config, Effect, Gossip, GrowSet, Incarnation, Message, Payload};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dynkv_gossip::wire::MapMessage;
 use dynkv_gossip::{
-    GrowSet, Incarnation, Latest, Limits, MapMessage, NodeState, Payload, Stamp, Versioned,
-    VersionedMap,
+    GrowSet, Incarnation, Latest, Limits, NodeState, Payload, Stamp, Versioned, VersionedMap,
 };
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
