@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynkv_gossip::{Config, Effect, Exchange, Gossip, NodeState};
+use dynkv_gossip::{Config, Effect, Gossip, NodeState, wire::Exchange};
 use dynkv_proto::{Announcement, NodeInfo, NodeLoad};
 use dynkv_ring::NodeId;
 
