@@ -5,9 +5,9 @@ use dynkv_client::proto::{
     BucketQuorum, BucketQuota, BucketTtl, Conflict, Quorum,
 };
 use dynkv_client::ring::Change;
-use dynkv_client::{Client, ClusterView, Error};
+use dynkv_client::{BucketNames, Client, ClusterView, Error};
 
-use crate::text::parse_bytes;
+use crate::text::{self, parse_bytes};
 
 /// New values for properties of one bucket. Properties that are `None` stay as they are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -177,4 +177,15 @@ pub fn is_quota_open(view: &ClusterView, bucket: &str) -> bool {
         matches!(entry.change(), Change::Other { kind: BUCKET_QUOTA_KIND, payload }
             if BucketQuota::from_payload(payload).is_ok_and(|quota| quota.bucket == bucket))
     })
+}
+
+/// Why a search for buckets may have missed some.
+pub fn why_incomplete(found: &BucketNames) -> String {
+    let silent = text::join(found.unanswered.iter().map(|(node, _)| node));
+    match (found.unanswered.is_empty(), &found.objection) {
+        (true, None) => "the members are changing".into(),
+        (true, Some(why)) => why.clone(),
+        (false, None) => format!("{silent} did not answer"),
+        (false, Some(why)) => format!("{silent} did not answer, and {why}"),
+    }
 }

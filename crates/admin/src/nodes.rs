@@ -411,6 +411,21 @@ pub fn run_state(state: RunState) -> &'static str {
     }
 }
 
+/// Waits until all nodes that answer have learned the latest change, so that the next command finds
+/// it at any of them. A node that is down learns it when it is back. `note` gets a message
+/// about such nodes.
+pub async fn wait_until_known(client: &Client, note: fn(String)) {
+    note_late(&late_after_change(client, client.options().timeout).await, note);
+}
+
+/// Gives `note` a message about the nodes that do not know a change yet, if there are any.
+pub fn note_late(late: &[NodeId], note: fn(String)) {
+    if !late.is_empty() {
+        let late = text::join(late);
+        note(format!("the change is made; {late} will learn it from the other nodes"));
+    }
+}
+
 #[cfg(test)]
 mod tests {
 

@@ -1,6 +1,6 @@
-//! How messages show lists, sizes and times.
+//! How messages show names, lists, sizes and times.
 
-use std::fmt::Display;
+use std::fmt::{Display, Write};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytesize::ByteSize;
@@ -33,6 +33,12 @@ pub fn parse_bytes(text: &str) -> Option<u64> {
     }
     // The library saturates.
     text.parse().ok().map(|ByteSize(bytes)| bytes).filter(|bytes| *bytes < u64::MAX)
+}
+
+/// Like [`parse_bytes`], with advice for a wrong text.
+pub fn parse_size(text: &str) -> Result<u64, String> {
+    let advice = || "write a size, for example 256MiB, 1.5GB or 4096".into();
+    parse_bytes(text).ok_or_else(advice)
 }
 
 /// A time in milliseconds since 1970: `2026-01-31T12:00:00Z`.
@@ -87,6 +93,48 @@ pub fn some<T: std::fmt::Display>(items: impl IntoIterator<Item = T>) -> String 
     }
 }
 
+/// `text` on one line, with control characters escaped: text from files, keys and nodes must not
+/// break the line or control the terminal.
+pub fn one_line(text: &str) -> String {
+    let mut line = String::with_capacity(text.len());
+    for word in text.split_whitespace() {
+        if !line.is_empty() {
+            line.push(' ');
+        }
+        line.push_str(&printable(word));
+    }
+    line
+}
+
+/// `text` with control characters escaped.
+pub fn printable(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        if controls_terminal(c) {
+            // Writing to a string cannot fail.
+            let _ = write!(out, "{}", c.escape_default());
+        } else {
+            out.push(c);
+        }
+    }
+    out
+}
+
+/// `word` as one argument in a shell.
+pub fn quoted(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=,".contains(letter);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.into()
+    } else {
+        format!("'{}'", printable(word).replace('\'', r"'\''"))
+    }
+}
+
+/// Whether `c` is a control character, or reorders the text around it.
+pub fn controls_terminal(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,5 +156,23 @@ mod tests {
         assert_eq!(shown, ["0s", "999ms", "59s", "1m 1s", "2h 1m", "1day 1h"]);
         let shown = [None, Some(1500), Some(5_400_000), Some(31 * 86_400_000)].map(ttl);
         assert_eq!(shown, ["none", "1500ms", "90m", "31d"]);
+    }
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(one_line(" a\n  b\tc\r\n"), "a b c");
+        assert_eq!(one_line("key \u{1b}[2Jx"), "key \\u{1b}[2Jx");
+        assert_eq!(printable("a\u{202e}b"), "a\\u{202e}b");
+        assert_eq!(printable("a b\0é"), "a b\\u{0}é");
+    }
+
+    #[test]
+    fn sizes_have_units_or_none() {
+        for (text, bytes) in [("0", 0), ("4096", 4096), ("256Mi", 256 << 20), (" 1.5 kB", 1500)] {
+            assert_eq!(parse_size(text), Ok(bytes), "{text}");
+        }
+        for text in ["", "MiB", "-1", "1.5", "1,5GB", "99999999EiB", "1h"] {
+            assert!(parse_size(text).is_err(), "{text}");
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use dynkv_admin::AdminError;
+use dynkv_admin::address::AddressError;
 use dynkv_admin::members::spec::MemberError;
 use dynkv_client::net::certs::CertsError;
 use dynkv_client::net::{IdentityError, NameError};
@@ -12,7 +13,6 @@ use dynkv_client::{ClusterFileError, ConnectError, Error, ParseContextError};
 use dynkv_node::{ConvertError, RestoreError, StartError};
 use thiserror::Error;
 
-use crate::address::AddressError;
 use crate::daemon::config::ConfigError;
 use crate::exit::Exit;
 use crate::value::ValueError;
@@ -52,9 +52,6 @@ pub(crate) enum CliError {
     Restore(#[from] RestoreError),
     #[error(transparent)]
     Convert(#[from] ConvertError),
-    /// A file of the user; `action` is a verb.
-    #[error("cannot {action} {} ({source}): check the path and its permissions", path.display())]
-    File { action: &'static str, path: PathBuf, source: io::Error },
     #[error("cannot write to stdout ({0}): check its destination")]
     Output(io::Error),
     #[error("{0}")]
@@ -92,14 +89,7 @@ impl CliError {
         action: &'static str,
         path: impl Into<PathBuf>,
     ) -> impl FnOnce(io::Error) -> CliError {
-        let path = path.into();
-        move |source| match source.kind() {
-            // The content is at fault, and the error says what to do.
-            io::ErrorKind::InvalidData => {
-                CliError::Usage(format!("cannot {action} {}: {source}", path.display()))
-            }
-            _ => CliError::File { action, path, source },
-        }
+        move |source| AdminError::file(action, path)(source).into()
     }
 
     pub(crate) fn exit(&self) -> Exit {
@@ -114,7 +104,6 @@ impl CliError {
             | CliError::ClusterFile(_)
             | CliError::ClusterCertificate { .. }
             | CliError::NodeCertificate { .. }
-            | CliError::File { .. }
             | CliError::Usage(_)
             | CliError::Value(
                 ValueError::NamesFile { .. }

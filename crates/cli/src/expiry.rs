@@ -1,12 +1,12 @@
 //! Lifetimes in options, and the time that a key has left.
 
 use clap::Args;
+use dynkv_admin::address::Address;
 use dynkv_client::proto::Lifetime;
 use dynkv_client::typed::parse_ttl;
 use dynkv_client::{ChangeMap, Fetched, Sibling, Stored};
 use serde_json::{Value, json};
 
-use crate::address::Address;
 use crate::{output, text};
 
 /// How long a map lives after a change.

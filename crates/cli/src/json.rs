@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use data_encoding::BASE64;
+use dynkv_admin::address::Address;
 use dynkv_client::proto::{Element, RESERVED_META_PREFIX, State, Version, display_dot};
 use dynkv_client::{Fetched, Sibling, Stored};
 use serde_json::{Map, Value, json};
 
-use crate::address::Address;
 use crate::error::CliError;
 
 pub(crate) use dynkv_http::json::{add_value, bucket, bucket_with_ttl, fields, merged, of_key};

@@ -4,13 +4,13 @@ use std::io::{self, BufRead, BufWriter, Read, Write};
 use std::thread;
 
 use clap::Args;
+use dynkv_admin::address::{Address, AddressError, check_bare, key_cell, show_key};
 use dynkv_client::proto::check_bucket_name;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::address::{Address, AddressError, check_bare, key_cell, show_key};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::{json, output, text};

@@ -7,18 +7,12 @@ pub(crate) use dynkv_admin::nodes::*;
 use dynkv_client::net::{CertificateError, ConnectError};
 use dynkv_client::proto::{FailureCode, RunState};
 use dynkv_client::ring::NodeId;
-use dynkv_client::{Client, ClusterView, Error};
+use dynkv_client::{ClusterView, Error};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::{output, text};
-
-/// Waits until all nodes that answer have learned the latest change, so that the next command finds
-/// it at any of them. A node that is down learns it when it is back.
-pub(crate) async fn wait_until_known(client: &Client) {
-    note_late(&late_after_change(client, client.options().timeout).await);
-}
 
 /// The nodes of the host `name`, the node `name`, or all members if the command names none.
 pub(crate) fn selected_host(
@@ -61,14 +55,6 @@ impl HostOption {
         }
         note_left_out(view, node);
         Ok(selected(view, node)?)
-    }
-}
-
-/// Names the nodes that do not know a change yet.
-pub(crate) fn note_late(late: &[NodeId]) {
-    if !late.is_empty() {
-        let late = text::join(late);
-        output::note(format_args!("the change is made; {late} will learn it from the other nodes"));
     }
 }
 

@@ -3,46 +3,9 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-pub(crate) use dynkv_admin::text::{bytes, count, duration, join, parse_bytes, some, ttl, utc};
+pub(crate) use dynkv_admin::text::*;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// `text` on one line, with control characters escaped: text from files, keys and nodes must not
-/// break the line or control the terminal.
-pub(crate) fn one_line(text: &str) -> String {
-    let mut line = String::with_capacity(text.len());
-    for word in text.split_whitespace() {
-        if !line.is_empty() {
-            line.push(' ');
-        }
-        line.push_str(&printable(word));
-    }
-    line
-}
-
-/// `text` with control characters escaped.
-pub(crate) fn printable(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        if controls_terminal(c) {
-            // Writing to a string cannot fail.
-            let _ = write!(out, "{}", c.escape_default());
-        } else {
-            out.push(c);
-        }
-    }
-    out
-}
-
-/// `word` as one argument in a shell.
-pub(crate) fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=,".contains(letter);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.into()
-    } else {
-        format!("'{}'", printable(word).replace('\'', r"'\''"))
-    }
-}
 
 /// Any bytes as printable text, from which `printf %b` makes the same bytes again.
 pub(crate) fn escaped(bytes: &[u8]) -> String {
@@ -95,11 +58,6 @@ fn is_plain(bytes: &[u8]) -> bool {
     bytes.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'))
 }
 
-/// Whether `c` is a control character, or reorders the text around it.
-pub(crate) fn controls_terminal(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
 /// Lines of at most `width` columns. Commands in backticks stay on one line, so that they can be
 /// copied.
 pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
@@ -142,14 +100,6 @@ pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn control_characters_are_escaped() {
-        assert_eq!(one_line(" a\n  b\tc\r\n"), "a b c");
-        assert_eq!(one_line("key \u{1b}[2Jx"), "key \\u{1b}[2Jx");
-        assert_eq!(printable("a\u{202e}b"), "a\\u{202e}b");
-        assert_eq!(printable("a b\0é"), "a b\\u{0}é");
-    }
 
     #[test]
     fn long_text_is_wrapped_between_words_and_commands() {

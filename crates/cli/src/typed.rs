@@ -7,14 +7,9 @@ use std::str::FromStr;
 
 use clap::builder::{PathBufValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, Command};
+use dynkv_admin::text::parse_size;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
-
-/// Reads `256MiB`, `1.5 GB` or plain bytes.
-pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    let advice = || "write a size, for example 256MiB, 1.5GB or 4096".into();
-    dynkv_admin::text::parse_bytes(text).ok_or_else(advice)
-}
 
 /// Reads a size in a file: a number, or text with a unit.
 pub(crate) fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
@@ -76,19 +71,4 @@ pub(crate) fn place<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<PathBuf>, D::Error> {
     check_place(PathBuf::deserialize(deserializer)?).map(Some).map_err(D::Error::custom)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_have_units_or_none() {
-        for (text, bytes) in [("0", 0), ("4096", 4096), ("256Mi", 256 << 20), (" 1.5 kB", 1500)] {
-            assert_eq!(parse_size(text), Ok(bytes), "{text}");
-        }
-        for text in ["", "MiB", "-1", "1.5", "1,5GB", "99999999EiB", "1h"] {
-            assert!(parse_size(text).is_err(), "{text}");
-        }
-    }
 }

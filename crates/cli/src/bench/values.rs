@@ -51,7 +51,7 @@ impl FromStr for ValueBytes {
     type Err = ValueBytesError;
 
     fn from_str(text: &str) -> Result<ValueBytes, ValueBytesError> {
-        let size = |text| crate::typed::parse_size(text).ok()?.try_into().ok();
+        let size = |text| dynkv_admin::text::parse_bytes(text)?.try_into().ok();
         let parsed = if let Some(range) = text.strip_prefix("uniform:") {
             range.split_once('-').and_then(|(min, max)| {
                 let (min, max) = (size(min)?, size(max)?);

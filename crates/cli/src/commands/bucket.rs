@@ -4,9 +4,9 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use dynkv_admin::bucket::BucketSettings;
+use dynkv_admin::bucket::{BucketSettings, why_incomplete};
 use dynkv_admin::problems::SHORT_GRACE_MS;
-use dynkv_admin::text::quota;
+use dynkv_admin::text::{parse_size, quota};
 use dynkv_admin::usage::{self, Accuracy, Overview, overview};
 use dynkv_client::proto::{
     BucketChange, BucketFlag, BucketProperties, Buckets, Lifetime, check_bucket_name,
@@ -21,7 +21,6 @@ use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::wait_until_known;
-use crate::typed::parse_size;
 use crate::{json, output, text};
 
 /// Show the sizes of buckets, show and set their properties; empty and drop them
@@ -188,7 +187,7 @@ impl Set {
             let what = format!("bucket set {}", self.bucket);
             let former_conflict = client.view().buckets().get(&self.bucket).conflict;
             settings.apply(&client).await.map_err(CliError::of(what))?;
-            wait_until_known(&client).await;
+            wait_until_known(&client, output::note).await;
             let exit = print(&self.bucket, client.view().buckets(), self.json)?;
             let grace_ms = client.view().buckets().get(&self.bucket).grace_ms;
             if grace_ms < SHORT_GRACE_MS
@@ -386,16 +385,6 @@ pub(crate) fn check_complete(found: &BucketNames) -> Result<(), CliError> {
     Err(CliError::Unknown(format!(
         "buckets may be missing, because {why}: see `dyn diag`, and repeat this when these nodes have their data"
     )))
-}
-
-pub(super) fn why_incomplete(found: &BucketNames) -> String {
-    let silent = text::join(found.unanswered.iter().map(|(node, _)| node));
-    match (found.unanswered.is_empty(), &found.objection) {
-        (true, None) => "the members are changing".into(),
-        (true, Some(why)) => why.clone(),
-        (false, None) => format!("{silent} did not answer"),
-        (false, Some(why)) => format!("{silent} did not answer, and {why}"),
-    }
 }
 
 /// Every property with its value, in the order of [`BucketChange::PROPERTIES`].

@@ -1,11 +1,11 @@
 //! `dyn counter`
 
 use clap::{Args, Subcommand};
+use dynkv_admin::address::Address;
 use dynkv_client::proto::COUNTER_FIELD;
 use dynkv_client::{ChangeMap, Error, MapContext, Stored, proto::FailureCode};
 use serde_json::{Value, json};
 
-use crate::address::Address;
 use crate::commands::map::{Target, acknowledged, acknowledged_json, parse_amount, read_map};
 use crate::connection::block_on;
 use crate::error::CliError;

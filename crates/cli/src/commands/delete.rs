@@ -1,11 +1,11 @@
 //! `dyn delete`
 
 use clap::Args;
+use dynkv_admin::address::Address;
 use dynkv_client::proto::Digest;
 use dynkv_client::typed::parse_tag;
 use dynkv_client::{Context, Trace};
 
-use crate::address::Address;
 use crate::commands::put::{print_failure, replace};
 use crate::connection::block_on;
 use crate::context::ContextArgument;

@@ -5,10 +5,10 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use clap::Args;
+use dynkv_admin::address::Address;
 use dynkv_client::proto::Lifetime;
 use dynkv_client::{Client, Fetched, Sibling};
 
-use crate::address::Address;
 use crate::commands::touch;
 use crate::connection::block_on;
 use crate::error::CliError;

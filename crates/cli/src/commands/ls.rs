@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use clap::Args;
 use data_encoding::HEXLOWER_PERMISSIVE;
+use dynkv_admin::address::{check_bare, key_cell, key_in, show_key};
 use dynkv_client::proto::{DEFAULT_BUCKET, check_bucket_name};
 use dynkv_client::{Client, List};
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::address::{check_bare, key_cell, key_in, show_key};
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;

@@ -1,11 +1,11 @@
 //! `dyn map`
 
 use clap::{Args, Subcommand};
+use dynkv_admin::address::Address;
 use dynkv_client::proto::ChangeId;
 use dynkv_client::{ChangeMap, Error, Fetched, MapContext, Stored};
 use serde_json::{Value, json};
 
-use crate::address::Address;
 use crate::connection::block_on;
 use crate::context::ContextArgument;
 use crate::error::CliError;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use dynkv_admin::members::spec::{MemberError, check_address, split_address};
+use dynkv_admin::text::parse_size;
 use dynkv_client::ring::{Member, NodeId};
 use dynkv_node::{MEMORY_BYTES_MIN, NodeConfig, StartError, available_memory_bytes, convert_store};
 
@@ -22,7 +23,7 @@ use crate::daemon::logging::LogOptions;
 use crate::daemon::reload::{NodeFiles, missing};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::typed::{parse_size, place_parser};
+use crate::typed::place_parser;
 use crate::{output, text};
 
 /// Run one node of a cluster

@@ -1,11 +1,11 @@
 //! `dyn put`
 
 use clap::Args;
+use dynkv_admin::address::Address;
 use dynkv_client::proto::{Buckets, Digest, Lifetime};
 use dynkv_client::typed::{parse_tag, parse_ttl};
 use dynkv_client::{Context, Error, Replace, ReplaceError, Stored};
 
-use crate::address::Address;
 use crate::connection::block_on;
 use crate::context::ContextArgument;
 use crate::error::CliError;

@@ -88,7 +88,7 @@ impl Revoke {
             })?;
         }
         record(&client, &revocations);
-        wait_until_known(&client).await;
+        wait_until_known(&client, output::note).await;
         if self.name.is_some() || self.node.is_some() {
             // Certificates have whole seconds, and the next command may issue the replacement.
             let next = UNIX_EPOCH + Duration::from_secs(now.as_secs() + 1);

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use dynkv_admin::address::{Address, key_cell};
 use dynkv_client::proto::{COUNTER_FIELD, DEFAULT_BUCKET, check_bucket_name};
 use dynkv_client::{Cursor, Fetched, WatchEvent};
 use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::address::{Address, key_cell};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use dynkv_admin::text::parse_size;
 use dynkv_client::ClusterFile;
 use dynkv_client::ring::Member;
 use dynkv_node::MEMORY_BYTES_MIN;
@@ -13,7 +14,6 @@ use thiserror::Error;
 
 use crate::cores::Cores;
 use crate::text;
-use crate::typed::parse_size;
 
 /// The commented file that `dyn node config` prints.
 pub(crate) const TEMPLATE: &str = include_str!("node.toml");

@@ -99,7 +99,7 @@ impl Regions {
                     let change = BucketQuorum::new("", Quorum::Local).to_change();
                     let set = client.propose(change, Vec::new()).await;
                     set.map_err(CliError::of("setting the default quorum"))?;
-                    wait_until_known(&client).await;
+                    wait_until_known(&client, output::note).await;
                 }
                 return Ok(client.view().buckets().quorum("") == Quorum::Local);
             }

@@ -21,14 +21,13 @@ pub(crate) mod write;
 
 use std::collections::BTreeMap;
 
+use dynkv_admin::address::Address;
 use dynkv_client::proto::{
     Actor, BucketProperties, Buckets, DEFAULT_BUCKET, Element, KEY_BYTES_MAX, Lifetime,
     VALUE_BYTES_MAX, check_bucket_name,
 };
 use dynkv_client::typed::TypedError;
 use dynkv_client::vclock::Dot;
-
-use crate::address::Address;
 
 /// Where an import writes, and the limits there.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,13 +6,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::{panic, pin, thread};
 
+use dynkv_admin::address::Address;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{Entry, Item, ItemError};
-use crate::address::Address;
 
 /// The outcome of one item.
 #[derive(Debug)]

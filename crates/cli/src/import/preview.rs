@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use dynkv_admin::address::show_key;
 use dynkv_client::proto::Lifetime;
 use dynkv_http::json::{add_value, of_key};
 use serde_json::{Map, Value, json};
@@ -9,7 +10,6 @@ use serde_json::{Map, Value, json};
 use super::pass::Processed;
 use super::tally::Tally;
 use super::{Entry, Item, Items, Version};
-use crate::address::show_key;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::{output, text};

@@ -89,7 +89,7 @@ pub(crate) async fn set(
         check(what, client.propose(change.to_change(), vec![]).await.map(drop))?;
     }
     if has_changed {
-        wait_until_known(client).await;
+        wait_until_known(client, output::note).await;
     }
     let left = all_differences(&client.view(), header);
     for (bucket, name, _, exported) in all_differences(&view, header) {
@@ -149,7 +149,7 @@ pub(crate) async fn set_quotas(
         }
     }
     if has_changed {
-        wait_until_known(client).await;
+        wait_until_known(client, output::note).await;
     }
     Ok(())
 }

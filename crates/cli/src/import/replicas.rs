@@ -7,13 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use dynkv_admin::address::Address;
 use dynkv_client::proto::FailureCode;
 use dynkv_client::ring::{NodeId, Position};
 use dynkv_client::{Client, Error, Fetched};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-
-use crate::address::Address;
 
 /// The time limit of a first read, and of a probe.
 const BRIEF_WAIT: Duration = Duration::from_secs(1);

@@ -83,6 +83,6 @@ async fn set(client: &Client, bucket: &str, limits: &Limits) -> Result<(), Error
     let change =
         BucketChange { key_bytes_max, value_bytes_max, siblings_max, ..BucketChange::new(bucket) };
     client.propose(change.to_change(), vec![]).await?;
-    wait_until_known(client).await;
+    wait_until_known(client, output::note).await;
     Ok(())
 }

@@ -265,7 +265,7 @@ pub(crate) fn decide(entry: &Entry, known: &Known<'_>, replace_newer: bool) -> D
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::address::Address;
+    use dynkv_admin::address::Address;
 
     /// `"a5 b7"`: versions with the values `a` and `b`, written at 5 and 7 ms by an actor of that
     /// name. Without a number it is a new value.

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use dynkv_admin::address::Address;
 use dynkv_client::Error;
 use dynkv_client::proto::{FailureCode, Outcome};
 use dynkv_client::ring::NodeId;
 
 use super::ItemError;
 use super::pass::Processed;
-use crate::address::Address;
 use crate::exit::Exit;
 use crate::text::{count, join, one_line};
 

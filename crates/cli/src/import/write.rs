@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use dynkv_admin::address::Address;
 use dynkv_client::proto::{Conflict, ContextToken, FailureCode, Level, Lifetime, Lives};
 use dynkv_client::{ChangeMap, Client, Context, Error, Fetched};
 
@@ -11,7 +12,6 @@ use super::room::Room;
 use super::rule::{Decision, Known, decide, holds};
 use super::tally::{Imported, LeftOut, Written};
 use super::{Entry, Version, stamp};
-use crate::address::Address;
 
 /// Writes the entries of one import.
 pub(crate) struct Writer<'a> {

@@ -53,7 +53,7 @@ impl AcceptLoss {
         awaited.retain(|disk| self.nodes.contains(&disk.node));
         let failed = |source| CliError::Request { what: "cluster accept-loss".into(), source };
         client.accept_loss(awaited).await.map_err(failed)?;
-        wait_until_known(&client).await;
+        wait_until_known(&client, output::note).await;
         output::line(match others.is_empty() {
             _ if !is_awaited => format!("the loss is accepted; `dyn diag` now warns of stranded writes on {}", names(&stranded)),
             false => format!("the loss is accepted; the disks of {} are still missing", names(&others)),

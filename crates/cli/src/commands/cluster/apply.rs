@@ -51,7 +51,7 @@ impl Apply {
             output::line(format_args!("plan {plan} is applied: {count}"))?;
             next_steps(&applied.plan).into_iter().try_for_each(output::line)?;
         }
-        note_late(&applied.late);
+        note_late(&applied.late, output::note);
         let others = applied.other_changes as u64;
         if others > 0 {
             output::note(format_args!(

@@ -45,7 +45,7 @@ impl Enable {
                     CliError::Request { what: format!("cluster enable {name}"), source: other }
                 }
             })?;
-            wait_until_known(&client).await;
+            wait_until_known(&client, output::note).await;
         }
         if self.json {
             output::json(&json!({"cluster": client.cluster(), "feature": name, "was_on": was_on}))?;

@@ -10,6 +10,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use dynkv_admin::address::{Address, check_bare};
 use dynkv_admin::export::{Keys, Options, Step};
 use dynkv_client::proto::{
     Actor, Buckets, ContextToken, DEFAULT_QUORUM_MIN, Lives, MapLife, check_bucket_name,
@@ -20,7 +21,6 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use crate::address::{Address, check_bare};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -287,7 +287,7 @@ impl Run {
             let found = self.client.list_buckets().timeout(self.timeout(0)).await;
             let found = found.map_err(CliError::of("export"))?;
             if !found.complete {
-                let why = super::bucket::why_incomplete(&found);
+                let why = dynkv_admin::bucket::why_incomplete(&found);
                 self.note(format!("buckets may be missing, because {why} (an export of named buckets may be complete)"));
             }
             buckets = found.buckets;

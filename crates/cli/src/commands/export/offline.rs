@@ -4,13 +4,13 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use bytes::Bytes;
+use dynkv_admin::address::Address;
 use dynkv_client::proto::State;
 use dynkv_node::NodeCopy;
 use dynkv_node::storage::StorageError;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::address::Address;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::import::format;

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 
 use clap::Args;
+use dynkv_admin::address::key_cell;
 use dynkv_client::proto::HintEntry;
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, Error};
 use serde_json::{Value, json};
 
 use super::{ask_all, fallbacks, hint_count, kept};
-use crate::address::key_cell;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;

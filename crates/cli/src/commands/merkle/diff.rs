@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
+use dynkv_admin::address::key_cell;
 use dynkv_admin::condition::Condition;
 use dynkv_admin::live::Live;
 use dynkv_admin::merkle::{Differences, Key, Side, compare_all, pairs, report};
 use dynkv_client::ring::NodeId;
 use serde_json::json;
 
-use crate::address::key_cell;
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;

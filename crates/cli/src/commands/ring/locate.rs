@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use dynkv_admin::address::Address;
 use dynkv_admin::locate::{Node, Place, report};
 use dynkv_client::ClusterView;
 use serde_json::json;
 
 use super::versions::Versions;
-use crate::address::Address;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;

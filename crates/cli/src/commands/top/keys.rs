@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use dynkv_admin::AdminError;
+use dynkv_admin::address::show_key;
 use dynkv_admin::load::{self, KeyRate, KeysLoad};
 use dynkv_client::Client;
 use ratatui::Frame;
@@ -13,7 +14,6 @@ use ratatui::style::Stylize;
 use ratatui::widgets::Paragraph;
 use serde_json::json;
 
-use crate::address::show_key;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{about, reason, unanswered};

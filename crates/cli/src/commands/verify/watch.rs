@@ -3,13 +3,13 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use dynkv_admin::address::show_key;
 use dynkv_client::proto::{KeyName, RunState, VerifyPhase, VerifyReply, VerifyRun};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, Error};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::address::show_key;
 use crate::error::CliError;
 use crate::json::of_key;
 use crate::nodes::{

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use data_encoding::BASE64;
-
-use crate::address::show_key;
+use dynkv_admin::address::show_key;
 
 /// The longest row in a file. It leaves room for the longest value, 16 MiB, in Base64.
 pub(super) const ROW_BYTES_MAX: usize = 32 * 1024 * 1024;

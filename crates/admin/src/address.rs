@@ -1,4 +1,4 @@
-//! Keys on the command line.
+//! Keys with their buckets, as people type and read them.
 
 use std::fmt;
 
@@ -13,34 +13,53 @@ use crate::text::printable;
 /// The first slash separates the two; a key may contain further slashes. Without a slash the bucket
 /// is `default`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Address {
-    pub(crate) bucket: String,
-    pub(crate) key: Vec<u8>,
+pub struct Address {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// The key within the bucket.
+    pub key: Vec<u8>,
 }
 
 /// Why an argument is not a key.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(crate) enum AddressError {
+pub enum AddressError {
+    /// Nothing follows the bucket.
     #[error("'{}' has an empty key: write BUCKET/KEY, or KEY alone for the bucket '{DEFAULT_BUCKET}'", printable(.text))]
-    EmptyKey { text: String },
+    EmptyKey {
+        /// The whole argument.
+        text: String,
+    },
+    /// The key should be in hexadecimal, and is not.
     #[error("'{}' is not a key in hexadecimal: give an even number of the digits 0-9 and a-f", printable(.text))]
-    Hex { text: String },
+    Hex {
+        /// The key as it was typed.
+        text: String,
+    },
     #[error(
         "'{key}' may be BUCKET/KEY, as `dyn ls` prints it, or a key that begins with '{bucket}/': {advice}"
     )]
-    Ambiguous { bucket: String, key: String, advice: &'static str },
+    /// A key without its bucket begins with the name of that bucket.
+    Ambiguous {
+        /// The name of the bucket.
+        bucket: String,
+        /// The key as messages show it.
+        key: String,
+        /// What to type instead.
+        advice: &'static str,
+    },
+    /// No bucket can have this name.
     #[error(transparent)]
     Bucket(#[from] BucketError),
 }
 
 impl Address {
     /// Reads `BUCKET/KEY`; with `hex`, the key is written in hexadecimal.
-    pub(crate) fn parse(text: &str, hex: bool) -> Result<Address, AddressError> {
+    pub fn parse(text: &str, hex: bool) -> Result<Address, AddressError> {
         Address::from_bytes(text.as_bytes(), hex)
     }
 
     /// Like [`parse`](Address::parse), for a key that need not be UTF-8.
-    pub(crate) fn from_bytes(text: &[u8], hex: bool) -> Result<Address, AddressError> {
+    pub fn from_bytes(text: &[u8], hex: bool) -> Result<Address, AddressError> {
         let lossy = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let (bucket, key) = match text.iter().position(|byte| *byte == b'/') {
             Some(at) => (lossy(&text[..at]), &text[at + 1..]),
@@ -61,16 +80,12 @@ impl Address {
 }
 
 /// The key in `text`, if that is an address in `bucket`.
-pub(crate) fn key_in<'a>(bucket: &str, text: &'a [u8]) -> Option<&'a [u8]> {
+pub fn key_in<'a>(bucket: &str, text: &'a [u8]) -> Option<&'a [u8]> {
     text.strip_prefix(bucket.as_bytes())?.strip_prefix(b"/")
 }
 
 /// Refuses a bare key of `bucket` that looks like a whole address.
-pub(crate) fn check_bare(
-    bucket: &str,
-    key: &[u8],
-    advice: &'static str,
-) -> Result<(), AddressError> {
+pub fn check_bare(bucket: &str, key: &[u8], advice: &'static str) -> Result<(), AddressError> {
     if key_in(bucket, key).is_some() {
         return Err(AddressError::Ambiguous { bucket: bucket.into(), key: show_key(key), advice });
     }
@@ -88,7 +103,7 @@ impl fmt::Display for Address {
 }
 
 /// A key for messages, shortened: its text, or hexadecimal if it is not UTF-8.
-pub(crate) fn show_key(key: &[u8]) -> String {
+pub fn show_key(key: &[u8]) -> String {
     const CHARS_MAX: usize = 80;
     let Ok(text) = str::from_utf8(key) else {
         let shown = HEXLOWER.encode(&key[..key.len().min(CHARS_MAX / 2)]);
@@ -122,7 +137,7 @@ fn with_visible_blanks(text: &str) -> String {
 }
 
 /// A key in full for a table cell or a terminal: its text, or hexadecimal if that is asked for.
-pub(crate) fn key_cell(key: &[u8], hex: bool) -> String {
+pub fn key_cell(key: &[u8], hex: bool) -> String {
     if hex { HEXLOWER.encode(key) } else { printable(&String::from_utf8_lossy(key)) }
 }
 
