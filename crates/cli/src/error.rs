@@ -15,6 +15,7 @@ use thiserror::Error;
 
 use crate::daemon::config::ConfigError;
 use crate::exit::Exit;
+use crate::import::ImportError;
 use crate::value::ValueError;
 
 /// Why a command failed: what happened, to what, and what to do next.
@@ -73,6 +74,15 @@ impl From<AdminError> for CliError {
             AdminError::NotFound(text) => CliError::NotFound(text),
             AdminError::Request(what, source) => CliError::Request { what, source },
             other => CliError::Refused(other.to_string()),
+        }
+    }
+}
+
+impl From<ImportError> for CliError {
+    fn from(error: ImportError) -> CliError {
+        match error {
+            ImportError::Admin(error) => error.into(),
+            ImportError::Incomplete(text) => CliError::Unknown(text),
         }
     }
 }

@@ -425,7 +425,6 @@ fn print(bucket: &str, buckets: &Buckets, json: bool) -> Result<Exit, CliError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::import::properties::change_of;
 
     #[test]
     fn sizes_and_times_may_have_units() {
@@ -459,7 +458,6 @@ mod tests {
         assert_eq!(names, BucketChange::PROPERTIES);
         let json = json::bucket("b", &properties);
         assert!(names.iter().all(|name| json.get(name).is_some()), "{json}");
-        assert_eq!(change_of(json.as_object().unwrap()).unwrap(), change);
     }
 
     #[test]

@@ -1,48 +1,20 @@
 //! `dyn import`
 
-use std::io::{self, Read};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use clap::Args;
-use dynkv_client::Error;
-use dynkv_client::proto::check_bucket_name;
-use indicatif::ProgressBar;
+use dynkv_client::proto::{Outcome, check_bucket_name};
 use serde_json::json;
 
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::import::ndjson::Header;
-use crate::import::origin::origin;
-use crate::import::pass::{self, End, Limits, Processed};
-use crate::import::replicas::{Replicas, homes};
-use crate::import::room::Room;
-use crate::import::rows::options::RowOptions;
-use crate::import::rows::{Manifests, Rows};
-use crate::import::source::{Content, Opened, Source};
-use crate::import::tally::{Imported, Tally};
-use crate::import::write::Writer;
-use crate::import::{Entry, ItemError, Items, Target, backup, lock, preview, properties};
+use crate::import::{
+    Encoding, End, ImportOptions, Leased, Preview, Report, RowOptions, Tally, parse_delimiter,
+    parse_encoding, parse_leased,
+};
 use crate::signals::Stop;
 use crate::{output, text};
-
-/// The default time limit of a request. It is long, because an import keeps the nodes busy.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// Limit for the bytes of values in flight, whatever the number of entries. If too many large
-/// values were sent at once, all of them would reach their time limit.
-const IN_FLIGHT_BYTES_MAX: u64 = 8 * 1024 * 1024;
-
-/// Reads the items of a source from its beginning.
-type ReadItems = Box<dyn FnMut(Target) -> io::Result<Items>>;
-
-/// A source that has passed the checks which need no cluster.
-struct Checked {
-    /// The first line of an export.
-    header: Option<Header>,
-    total_bytes: u64,
-    items: ReadItems,
-}
 
 /// Import CSV, JSON, an export of dynkv, DynamoDB or etcd, or a folder of files
 ///
@@ -95,9 +67,83 @@ pub(crate) struct Import {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    rows: RowOptions,
+    rows: RowArguments,
     #[command(flatten)]
     connection: Connection,
+}
+
+/// How to read a file of rows. A column is also a member of a JSON object.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "CSV, TSV, JSON, and exports of DynamoDB and etcd")]
+struct RowArguments {
+    /// The column or member with the key; repeat it to join several, such as a partition key and a
+    /// sort key
+    #[arg(long, value_name = "COLUMN")]
+    key: Vec<String>,
+    /// The text between the parts of a joined key [default: /]
+    #[arg(long, value_name = "TEXT", requires = "key")]
+    key_separator: Option<String>,
+    /// The column with the value [default: the whole row, as a JSON object]
+    #[arg(long, value_name = "COLUMN")]
+    value: Option<String>,
+    /// The column that says how long the value lives after the import: 30m, 7d, seconds, or none
+    #[arg(long, value_name = "COLUMN")]
+    ttl_column: Option<String>,
+    /// The column that says when the value expires: a date, or seconds or milliseconds since 1970,
+    /// such as the TTL attribute of DynamoDB
+    #[arg(long, value_name = "COLUMN", conflicts_with = "ttl_column")]
+    expires_column: Option<String>,
+    /// The keys that have a lease in etcd: skip them, keep them like the others, or let them live
+    /// for a time, such as 10m
+    #[arg(long, value_name = "skip|keep|TIME", value_parser = parse_leased)]
+    leased: Option<Leased>,
+    /// The encoding of a file without a byte order mark, for example windows-1252 [default: UTF-8
+    /// or UTF-16]
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
+    encoding: Option<&'static Encoding>,
+    /// The character between cells, or tab [default: a comma, a semicolon, a tab or |]
+    #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
+    delimiter: Option<u8>,
+    /// Read quotes in cells as ordinary characters
+    #[arg(long)]
+    no_quotes: bool,
+    /// A backslash makes the next character of any cell an ordinary one, as in the CSV of
+    /// Cassandra's cqlsh
+    #[arg(long)]
+    backslash: bool,
+    /// A backslash escapes a quote or a backslash, but only inside quotes, as in the CSV of DSBulk
+    #[arg(long, conflicts_with_all = ["backslash", "no_quotes"])]
+    dsbulk: bool,
+    /// The names of all columns of a table that has no header
+    #[arg(long = "columns", value_name = "NAME,NAME", value_delimiter = ',')]
+    header: Vec<String>,
+    /// The column of --value is in Base64, as in an export of Consul; null is an empty value
+    #[arg(long, requires = "value")]
+    base64: bool,
+    /// Each member of a JSON object is a row, with the columns `key` and `value`
+    #[arg(long, requires = "key")]
+    members: bool,
+}
+
+impl From<RowArguments> for RowOptions {
+    fn from(given: RowArguments) -> RowOptions {
+        RowOptions {
+            key: given.key,
+            key_separator: given.key_separator,
+            value: given.value,
+            ttl_column: given.ttl_column,
+            expires_column: given.expires_column,
+            leased: given.leased,
+            encoding: given.encoding,
+            delimiter: given.delimiter,
+            no_quotes: given.no_quotes,
+            backslash: given.backslash,
+            dsbulk: given.dsbulk,
+            header: given.header,
+            base64: given.base64,
+            members: given.members,
+        }
+    }
 }
 
 impl Import {
@@ -105,202 +151,46 @@ impl Import {
         if let Some(bucket) = &self.bucket {
             check_bucket_name(bucket)?;
         }
-        let read = || CliError::file("read", self.name());
-        let source = Source::of(&self.path).map_err(read())?;
-        if let Source::Tree(root) = &source {
-            backup::check_folder(root).map_err(CliError::file("import", root))?;
-        }
-        let has_rows = self.rows.is_given();
-        let Checked { header, total_bytes, mut items } = match source
-            .content(has_rows)
-            .map_err(read())?
-        {
-            Content::Rows(pipe) if !source.can_be_read_again() => self.check_rows(Some(pipe))?,
-            Content::Entries(opened) if !has_rows => self.check_entries(source, opened)?,
-            _ => self.check_rows(None)?,
+        let options = ImportOptions {
+            path: self.path.clone(),
+            bucket: self.bucket.clone(),
+            rows: self.rows.clone().into(),
+            replace_newer: self.replace_newer,
+            restore_missing: self.restore_missing,
+            verify: self.verify,
+            concurrency: self.concurrency.into(),
+            timeout: self.connection.timeout(),
+            note: output::note,
+            progress: output::progress,
         };
+        let source = options.check()?;
         if self.dry_run {
-            let items = items(Target::of_export(self.bucket.clone())).map_err(read())?;
-            return preview::run(items, self.json);
+            return self.show(&source.preview()?);
         }
-        let _lock = lock::take(&self.path).map_err(CliError::file("lock", &self.path))?;
-        let (header, is_export) = (header.as_ref(), header.is_some());
+        let _lock = source.lock()?;
         block_on(async {
             let client = self.connection.client().await?;
-            if let Some(header) = header {
-                properties::set(&client, header, self.bucket.is_some()).await?;
-            }
-            let target = match is_export {
-                true => Target::of_export(self.bucket.clone()),
-                false => Target::new(self.bucket.clone(), client.view().buckets()),
-            };
+            source.set_properties(&client).await?;
             let mut stop = Stop::listen()?;
-            let started = Instant::now();
-            let mut tally = Tally::default();
-            let bar = output::progress(
-                total_bytes,
-                "{bar:30} {bytes}/{total_bytes} {msg}, {binary_bytes_per_sec}, {eta} left",
-            );
-            let room = Room::default();
-            let exported_by = header.and_then(|header| header.origin.as_ref());
-            let is_origin =
-                exported_by.is_some_and(|it| Some(it) == origin(&client.view()).as_ref());
-            let writer = Writer {
-                client: &client,
-                replicas: Replicas::default(),
-                room: is_export.then_some(&room),
-                timeout: self.connection.timeout().unwrap_or(TIMEOUT),
-                replace_newer: self.replace_newer,
-                is_origin,
-                missing_is_deleted: is_origin && !self.replace_newer && !self.restore_missing,
-                export_ms: header.map_or(0, Header::data_ms),
-                started,
-            };
-            let entries = items(target.clone()).map_err(read())?;
-            let mut end = self.write_all(&writer, entries, &bar, &mut tally, &mut stop).await;
-            let took = started.elapsed();
-            let restored = room.restore(&client).await;
-            let has_all_keys = end == End::Finished && tally.refused + tally.unknown == 0;
-            if self.verify && end == End::Finished {
-                bar.reset();
-                let entries = items(target).map_err(read())?;
-                end = self.verify_all(&writer, entries, &bar, &mut tally, &mut stop).await;
-            }
-            bar.finish_and_clear();
-            let quotas_set = match header {
-                Some(header) => properties::set_quotas(&client, header, has_all_keys).await,
-                None => Ok(()),
-            };
-            restored.and(quotas_set).and(self.report(&tally, end, took))
+            let interrupt = async || _ = stop.recv().await;
+            let report = source.import(&client, interrupt).await?;
+            let exit = self.report(&report);
+            report.failure.map_or(exit, |error| Err(error.into()))
         })
     }
 
-    /// The source, for messages.
-    fn name(&self) -> PathBuf {
-        if self.path.as_os_str() == "-" { "standard input".into() } else { self.path.clone() }
+    fn show(&self, preview: &Preview) -> Result<Exit, CliError> {
+        preview.tally.advice().into_iter().for_each(output::note);
+        if self.json {
+            output::line(text::printable_json(&preview.json().to_string()))?;
+        } else {
+            output::data(preview.table().as_bytes())?;
+            output::note(preview.summary());
+        }
+        Ok(exit(&preview.tally))
     }
 
-    fn check_rows(&self, pipe: Option<Box<dyn Read + Send>>) -> Result<Checked, CliError> {
-        let import = || CliError::file("import", self.name());
-        let rows = Rows::new(&self.path, pipe, self.bucket.clone(), self.rows.clone());
-        let rows = rows.map_err(import())?;
-        let bar = output::progress(rows.total_bytes(), "{bar:30} {bytes} checked");
-        let remarks = rows.check(&bar);
-        bar.finish_and_clear();
-        for remark in remarks.map_err(import())? {
-            output::note(text::printable(&remark));
-        }
-        let total_bytes = rows.total_bytes();
-        let items = Box::new(move |target| Ok(rows.items(target)));
-        Ok(Checked { header: None, total_bytes, items })
-    }
-
-    fn check_entries(&self, source: Source, mut opened: Opened) -> Result<Checked, CliError> {
-        let name = self.name();
-        let read = || CliError::file("read", &name);
-        if self.verify && !source.can_be_read_again() {
-            return Err(CliError::Usage(format!(
-                "--verify reads the source twice, and {} can be read only once: save it to a file, or leave out --verify",
-                name.display()
-            )));
-        }
-        if opened.is_empty().map_err(read())? {
-            return Err(CliError::Usage(format!(
-                "{} is empty: check the command that has written it",
-                name.display()
-            )));
-        }
-        let is_export = opened.header().is_some();
-        if is_export && self.bucket.is_some() && source.can_be_read_again() {
-            for item in source.open().map_err(read())?.items(Target::of_export(self.bucket.clone()))
-            {
-                if let Err(error @ ItemError::Merged { .. }) = item.entry {
-                    return Err(CliError::Usage(error.to_string()));
-                }
-            }
-        }
-        if let Some(bucket) = &self.bucket {
-            opened = opened.into_bucket(bucket).map_err(read())?;
-        }
-        if matches!(&source, Source::Tree(root) if Manifests::below(root).is_some()) {
-            output::note(
-                "this folder is an export of DynamoDB, and each file becomes one value: to import its items instead, add --key ATTRIBUTE",
-            );
-        }
-        let (header, total_bytes) = (opened.header().cloned(), source.total_bytes());
-        let mut unread = Some(opened);
-        let items =
-            move |target| Ok(unread.take().map_or_else(|| source.open(), Ok)?.items(target));
-        Ok(Checked { header, total_bytes, items: Box::new(items) })
-    }
-
-    fn limits(&self) -> Limits {
-        Limits { entries: self.concurrency.into(), bytes: IN_FLIGHT_BYTES_MAX }
-    }
-
-    async fn write_all(
-        &self,
-        writer: &Writer<'_>,
-        items: Items,
-        bar: &ProgressBar,
-        tally: &mut Tally,
-        stop: &mut Stop,
-    ) -> End {
-        let write = |entry: Entry| writer.write(entry);
-        let report = |processed: Processed<Result<Imported, Error>>| {
-            bar.set_position(processed.read_bytes.max(bar.position()));
-            let problem = tally.count_write(processed);
-            bar.set_message(text::count(tally.stored + tally.unchanged + tally.newer, "key"));
-            if let Some(problem) = problem {
-                bar.suspend(|| output::note(problem));
-            }
-            tally.check_failures()
-        };
-        let interrupted = async {
-            stop.recv().await;
-        };
-        pass::run(items, self.limits(), write, report, interrupted).await
-    }
-
-    async fn verify_all(
-        &self,
-        writer: &Writer<'_>,
-        items: Items,
-        bar: &ProgressBar,
-        tally: &mut Tally,
-        stop: &mut Stop,
-    ) -> End {
-        // Skipped: these entries were not accepted, so the keys may hold anything.
-        let not_written = std::mem::take(&mut tally.not_written);
-        let awaited = &tally.awaited.clone();
-        let read_back = |entry: Entry| {
-            let is_refused = not_written.contains(&entry.address);
-            async move {
-                let skip = is_refused
-                    || entry.has_increments()
-                        && !awaited.is_empty()
-                        && !awaited.is_disjoint(&homes(writer.client, &entry.address).await);
-                if skip { Ok(None) } else { writer.read_back(entry).await }
-            }
-        };
-        let report = |processed: Processed<Result<Option<bool>, Error>>| {
-            bar.set_position(processed.read_bytes.max(bar.position()));
-            let problem = tally.count_verified(processed);
-            bar.set_message(format!("{} verified", text::count(tally.verified, "key")));
-            if let Some(problem) = problem {
-                bar.suspend(|| output::note(problem));
-            }
-            tally.check_failures()
-        };
-        let interrupted = async {
-            stop.recv().await;
-        };
-        let end = pass::run(items, self.limits(), read_back, report, interrupted).await;
-        tally.not_written = not_written;
-        end
-    }
-
-    fn report(&self, tally: &Tally, end: End, took: Duration) -> Result<Exit, CliError> {
+    fn report(&self, &Report { ref tally, end, took, .. }: &Report) -> Result<Exit, CliError> {
         for (address, place) in &tally.different {
             output::note(format_args!(
                 "{place}: {address} holds another value: another client may have written it; otherwise see `dyn status`"
@@ -386,15 +276,23 @@ impl Import {
             End::Aborted if tally.over_quota.is_some() => {
                 let refusal = tally.over_quota.as_deref().unwrap_or_default();
                 output::note(format_args!("dyn: stopped at {refusal}; then {again}"));
-                Ok(tally.exit())
+                Ok(exit(tally))
             }
             End::Aborted => {
                 output::note(format_args!(
                     "dyn: stopped after too many failures: see `dyn status`, then {again}"
                 ));
-                Ok(if tally.disconnected { Exit::Connect } else { tally.exit() })
+                Ok(if tally.disconnected { Exit::Connect } else { exit(tally) })
             }
-            End::Finished => Ok(tally.exit()),
+            End::Finished => Ok(exit(tally)),
         }
+    }
+}
+
+fn exit(tally: &Tally) -> Exit {
+    match tally.worst() {
+        None => Exit::Ok,
+        Some(Outcome::NotDone) => Exit::Refused,
+        Some(Outcome::Unknown) => Exit::Unknown,
     }
 }

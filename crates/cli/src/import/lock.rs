@@ -7,10 +7,8 @@ use std::fs::{File, TryLockError};
 use std::io;
 use std::path::Path;
 
-use crate::output;
-
 /// Waits for other imports of `path`. Later ones wait until the result is dropped.
-pub(crate) fn take(path: &Path) -> io::Result<Option<File>> {
+pub(crate) fn take(path: &Path, note: fn(String)) -> io::Result<Option<File>> {
     // On Windows, the lock would also keep this import from reading the file.
     if cfg!(windows) || path.as_os_str() == "-" || !path.is_file() {
         return Ok(None);
@@ -19,7 +17,7 @@ pub(crate) fn take(path: &Path) -> io::Result<Option<File>> {
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
-            output::note(format_args!(
+            note(format!(
                 "waiting until another import, or another program, unlocks {}",
                 path.display()
             ));

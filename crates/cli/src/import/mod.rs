@@ -1,23 +1,26 @@
 //! Importing: the entries of a source, and the passes that write and verify them.
 
-pub(crate) mod backup;
-pub(crate) mod format;
-pub(crate) mod lock;
-pub(crate) mod ndjson;
-pub(crate) mod origin;
-pub(crate) mod packed;
-pub(crate) mod pass;
-pub(crate) mod preview;
-pub(crate) mod properties;
-pub(crate) mod replicas;
-pub(crate) mod restore;
-pub(crate) mod room;
-pub(crate) mod rows;
-pub(crate) mod rule;
-pub(crate) mod source;
-pub(crate) mod stamp;
-pub(crate) mod tally;
-pub(crate) mod write;
+mod backup;
+mod error;
+mod export;
+mod format;
+mod job;
+mod lock;
+mod ndjson;
+mod origin;
+mod packed;
+mod pass;
+mod preview;
+mod properties;
+mod replicas;
+mod restore;
+mod room;
+mod rows;
+mod rule;
+mod source;
+mod stamp;
+mod tally;
+mod write;
 
 use std::collections::BTreeMap;
 
@@ -28,6 +31,21 @@ use dynkv_client::proto::{
 };
 use dynkv_client::typed::TypedError;
 use dynkv_client::vclock::Dot;
+
+pub(crate) use encoding_rs::Encoding;
+
+pub(crate) use self::error::ImportError;
+pub(crate) use self::export::Selection;
+pub(crate) use self::export::backup::Backup;
+pub(crate) use self::export::cluster::ClusterExport;
+pub(crate) use self::export::offline::export_copy;
+pub(crate) use self::job::{ImportOptions, Report};
+pub(crate) use self::pass::End;
+pub(crate) use self::preview::Preview;
+pub(crate) use self::rows::options::{
+    Leased, RowOptions, parse_delimiter, parse_encoding, parse_leased,
+};
+pub(crate) use self::tally::Tally;
 
 /// Where an import writes, and the limits there.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -30,9 +30,9 @@ pub(crate) struct Processed<T> {
 pub(crate) enum End {
     /// All items were processed.
     Finished,
-    /// `report` stopped the pass.
+    /// Too many entries have failed.
     Aborted,
-    /// `interrupt` stopped the pass.
+    /// The user has stopped the pass.
     Interrupted,
 }
 

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use dynkv_admin::address::show_key;
+use dynkv_admin::text;
 use dynkv_client::proto::Lifetime;
 use dynkv_http::json::{add_value, of_key};
 use serde_json::{Map, Value, json};
@@ -10,21 +11,27 @@ use serde_json::{Map, Value, json};
 use super::pass::Processed;
 use super::tally::Tally;
 use super::{Entry, Item, Items, Version};
-use crate::error::CliError;
-use crate::exit::Exit;
-use crate::{output, text};
 
 /// The number of entries that are shown.
 const SHOWN: u64 = 10;
 /// The table shows this many characters of a value.
 const VALUE_CHARS_MAX: usize = 200;
 
-/// Reads all items and prints the first entries. Needs no cluster.
-pub(crate) fn run(items: Items, as_json: bool) -> Result<Exit, CliError> {
+/// What an import would store.
+#[derive(Debug)]
+pub(crate) struct Preview {
+    /// The counts of all entries.
+    pub(crate) tally: Tally,
+    value_bytes_max: u64,
+    first: Vec<Entry>,
+}
+
+/// Reads all items. `note` gets a message for each refused one.
+pub(super) fn of(items: Items, note: fn(String)) -> Preview {
     let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let has_expired = |it: &Version| matches!(it.lifetime, Lifetime::UntilMs(ms) if ms <= now_ms);
     let (mut tally, mut value_bytes_max) = (Tally::default(), 0);
-    let (mut first, mut rows) = (Vec::new(), Vec::new());
+    let mut first = Vec::new();
     for Item { place, read_bytes, entry } in items {
         let mut entry = match entry {
             Ok(entry) => entry,
@@ -36,7 +43,7 @@ pub(crate) fn run(items: Items, as_json: bool) -> Result<Exit, CliError> {
                     value_bytes: 0,
                     result: Err(error),
                 };
-                tally.count_write(refused).into_iter().for_each(output::note);
+                tally.count_write(refused).into_iter().for_each(note);
                 continue;
             }
         };
@@ -48,43 +55,50 @@ pub(crate) fn run(items: Items, as_json: bool) -> Result<Exit, CliError> {
         value_bytes_max = value_bytes_max.max(longest as u64);
         tally.stored += 1;
         tally.stored_bytes += entry.value_bytes();
-        match as_json {
-            _ if tally.stored > SHOWN => {}
-            true => first.push(to_json(&entry)),
-            false => rows.extend(cells(&entry)),
+        if tally.stored <= SHOWN {
+            first.push(entry);
         }
     }
-    tally.advice().into_iter().for_each(output::note);
-    if as_json {
-        let report = json!({
+    Preview { tally, value_bytes_max, first }
+}
+
+impl Preview {
+    /// The totals and the first entries.
+    pub(crate) fn json(&self) -> Value {
+        json!({
             "dry_run": true,
-            "keys": tally.stored,
-            "bytes": tally.stored_bytes,
-            "value_bytes_max": value_bytes_max,
-            "expired": tally.expired,
-            "refused": tally.refused,
-            "complete": !tally.incomplete,
-            "first": first,
-        });
-        output::line(text::printable_json(&report.to_string()))?;
-        return Ok(tally.exit());
+            "keys": self.tally.stored,
+            "bytes": self.tally.stored_bytes,
+            "value_bytes_max": self.value_bytes_max,
+            "expired": self.tally.expired,
+            "refused": self.tally.refused,
+            "complete": !self.tally.incomplete,
+            "first": self.first.iter().map(to_json).collect::<Value>(),
+        })
     }
-    if !rows.is_empty() {
-        output::data(table(rows).as_bytes())?;
+
+    /// The first entries as a table; empty if there are none.
+    pub(crate) fn table(&self) -> String {
+        let rows = Vec::from_iter(self.first.iter().flat_map(cells));
+        if rows.is_empty() { String::new() } else { table(rows) }
     }
-    let mut line = format!(
-        "dry run, nothing was written: {} ({}), the longest value has {}",
-        text::count(tally.stored, "key"),
-        text::bytes(tally.stored_bytes),
-        text::bytes(value_bytes_max)
-    );
-    for (number, what) in [(tally.expired, "expired"), (tally.refused, "refused")] {
-        if number > 0 {
-            line += &format!("; {what} {number}");
+
+    /// The totals in one line.
+    pub(crate) fn summary(&self) -> String {
+        let Preview { tally, value_bytes_max, .. } = self;
+        let mut line = format!(
+            "dry run, nothing was written: {} ({}), the longest value has {}",
+            text::count(tally.stored, "key"),
+            text::bytes(tally.stored_bytes),
+            text::bytes(*value_bytes_max)
+        );
+        for (number, what) in [(tally.expired, "expired"), (tally.refused, "refused")] {
+            if number > 0 {
+                line += &format!("; {what} {number}");
+            }
         }
+        line
     }
-    output::note(line);
-    Ok(tally.exit())
 }
 
 /// The rows of the table for an entry.
@@ -106,7 +120,7 @@ pub(super) fn expires(lifetime: Lifetime) -> String {
     }
 }
 
-/// Not an [`output::table`], which would hide repeated spaces in keys and values.
+/// Not like the other tables of `dyn`, which would hide repeated spaces in keys and values.
 fn table(mut rows: Vec<[String; 3]>) -> String {
     rows.insert(0, ["KEY", "EXPIRES", "VALUE"].map(String::from));
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();

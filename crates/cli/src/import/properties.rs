@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 
 use dynkv_admin::bucket::is_quota_open;
+use dynkv_admin::nodes::wait_until_known;
 use dynkv_admin::text::quota;
+use dynkv_admin::{AdminError, text};
 use dynkv_client::proto::{
-    BUCKET_QUORUM_KIND, BUCKET_TTL_KIND, BucketChange, BucketFlag, BucketQuorum, BucketQuota,
-    BucketTtl, ChosenQuorums, Conflict, FailureCode, are_regions_ready, check_bucket_name,
+    BUCKET_QUORUM_KIND, BUCKET_TTL_KIND, BucketChange, BucketError, BucketFlag, BucketQuorum,
+    BucketQuota, BucketTtl, ChosenQuorums, Conflict, FailureCode, are_regions_ready,
+    check_bucket_name,
 };
 use dynkv_client::{Client, ClusterView, Error};
-use dynkv_http::json::plain_text;
+use dynkv_http::json::{self, plain_text};
 use serde_json::{Map, Value};
 
 use super::ndjson::Header;
-use crate::error::CliError;
-use crate::nodes::wait_until_known;
-use crate::{json, output, text};
 
 /// Sets the exported properties that no operator has chosen here, and names them. Warns of
 /// those that differ afterwards. If `is_optional`, a client that is no admin only gets the warning.
@@ -23,25 +23,27 @@ pub(crate) async fn set(
     client: &Client,
     header: &Header,
     is_optional: bool,
-) -> Result<(), CliError> {
+    note: fn(String),
+) -> Result<(), AdminError> {
     let view = client.view();
     let is_open = |name: &str, kind| !view.buckets().is_chosen(name, kind);
     let check = |what: String, result: Result<(), Error>| match result {
         Err(error) if is_optional && error.code() == Some(FailureCode::Forbidden) => Ok(()),
-        result => result.map_err(CliError::of(what)),
+        result => result.map_err(AdminError::of(what)),
     };
     let mut changes = Vec::new();
     for properties in &header.buckets {
-        let mut change = change_of(properties)?;
+        let mut change =
+            change_of(properties).map_err(|error| AdminError::Invalid(error.to_string()))?;
         if !view.buckets().is_set(&change.bucket) {
             let replicas = view.membership().replicas();
             // A dropped bucket keeps it.
             if view.buckets().iter().any(|(name, _)| name == change.bucket) {
                 change.conflict = None;
             }
-            lower_quorums(&mut change, replicas);
+            lower_quorums(&mut change, replicas, note);
             view.buckets().preview(&change, replicas).map_err(|error| {
-                CliError::Usage(format!(
+                AdminError::Invalid(format!(
                     "bucket {} in the export's first line: {error}",
                     change.bucket
                 ))
@@ -89,16 +91,16 @@ pub(crate) async fn set(
         check(what, client.propose(change.to_change(), vec![]).await.map(drop))?;
     }
     if has_changed {
-        wait_until_known(client, output::note).await;
+        wait_until_known(client, note).await;
     }
     let left = all_differences(&client.view(), header);
     for (bucket, name, _, exported) in all_differences(&view, header) {
         if !left.iter().any(|it| it.0 == bucket && it.1 == name) {
-            note_set(&bucket, name, &exported);
+            note_set(&bucket, name, &exported, note);
         }
     }
     for (bucket, name, here, exported) in left {
-        warn(&bucket, name, here, exported);
+        warn(&bucket, name, here, exported, note);
     }
     Ok(())
 }
@@ -117,7 +119,8 @@ pub(crate) async fn set_quotas(
     client: &Client,
     header: &Header,
     has_all_keys: bool,
-) -> Result<(), CliError> {
+    note: fn(String),
+) -> Result<(), AdminError> {
     if header.quotas_bytes.is_empty() {
         return Ok(());
     }
@@ -125,9 +128,9 @@ pub(crate) async fn set_quotas(
     for (bucket, bytes) in &header.quotas_bytes {
         let (here, exported) = (quota(view.buckets().quota_bytes(bucket)), quota(Some(*bytes)));
         if !takes_quota(&view, header, bucket) {
-            warn(bucket, "quota", here, exported);
+            warn(bucket, "quota", here, exported, note);
         } else if !has_all_keys {
-            output::note(format_args!(
+            note(format!(
                 "warning: bucket {} has no quota yet: an import without failures sets quota={exported}",
                 text::printable(bucket)
             ));
@@ -135,21 +138,21 @@ pub(crate) async fn set_quotas(
             let change = BucketQuota::new(bucket, Some(*bytes)).to_change();
             match client.propose(change, vec![]).await {
                 Ok(_) => {
-                    note_set(bucket, "quota", &exported);
+                    note_set(bucket, "quota", &exported, note);
                     has_changed = true;
                 }
                 Err(error) if error.code() == Some(FailureCode::Forbidden) => {
-                    warn(bucket, "quota", here, exported);
+                    warn(bucket, "quota", here, exported, note);
                 }
                 Err(error) => {
                     let what = format!("import: setting quota={exported} of bucket {bucket}");
-                    return Err(CliError::of(what)(error));
+                    return Err(AdminError::of(what)(error));
                 }
             }
         }
     }
     if has_changed {
-        wait_until_known(client, output::note).await;
+        wait_until_known(client, note).await;
     }
     Ok(())
 }
@@ -165,7 +168,7 @@ fn takes_quota(view: &ClusterView, header: &Header, bucket: &str) -> bool {
 }
 
 /// The change that sets the properties in the JSON form of a bucket.
-pub(crate) fn change_of(properties: &Map<String, Value>) -> Result<BucketChange, CliError> {
+fn change_of(properties: &Map<String, Value>) -> Result<BucketChange, BucketError> {
     let name = name_of(properties);
     check_bucket_name(&name)?;
     let mut change = BucketChange::new(name);
@@ -186,26 +189,26 @@ fn name_of(properties: &Map<String, Value>) -> String {
 }
 
 /// Fits the quorums of an exported bucket to a cluster with fewer replicas.
-fn lower_quorums(change: &mut BucketChange, replicas: u8) {
+fn lower_quorums(change: &mut BucketChange, replicas: u8, note: fn(String)) {
     let BucketChange { bucket, r, w, dw, pr, pw, .. } = change;
     for (name, quorum) in [("r", r), ("w", w), ("dw", dw), ("pr", pr), ("pw", pw)] {
         if let Some(exported) = quorum.filter(|quorum| *quorum > replicas) {
             *quorum = Some(replicas);
-            output::note(format_args!(
+            note(format!(
                 "warning: bucket {bucket}: {name} is lowered from {exported} to {replicas}, the number of replicas here"
             ));
         }
     }
 }
 
-fn note_set(bucket: &str, name: &str, exported: &str) {
+fn note_set(bucket: &str, name: &str, exported: &str, note: fn(String)) {
     let bucket = text::printable(bucket);
-    output::note(format_args!("bucket {bucket} takes {name}={exported} from the export"));
+    note(format!("bucket {bucket} takes {name}={exported} from the export"));
 }
 
-fn warn(bucket: &str, name: &str, here: String, exported: String) {
+fn warn(bucket: &str, name: &str, here: String, exported: String, note: fn(String)) {
     if here != exported {
-        output::note(format_args!(
+        note(format!(
             "warning: bucket {} has {name}={here} here, and {exported} in the export: an admin can change it with `dyn bucket set`",
             text::printable(bucket)
         ));
@@ -270,4 +273,18 @@ fn all_differences<'a>(
     }
     all.retain(|(_, _, here, exported)| here != exported);
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use dynkv_client::proto::{BucketProperties, Buckets};
+
+    use super::*;
+
+    #[test]
+    fn exported_properties_can_be_set() {
+        let properties = BucketProperties { r: 1, siblings_max: 7, ..BucketProperties::default() };
+        let change = change_of(json::bucket("b", &properties).as_object().unwrap()).unwrap();
+        assert_eq!(Buckets::default().preview(&change, 3).unwrap(), properties);
+    }
 }

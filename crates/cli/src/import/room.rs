@@ -6,25 +6,28 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
+use dynkv_admin::nodes::wait_until_known;
+use dynkv_admin::text;
 use dynkv_client::proto::{BucketChange, BucketProperties, VALUE_BYTES_MAX};
 use dynkv_client::{Client, Error};
 use tokio::sync::Mutex;
 
-use super::Entry;
-use crate::error::CliError;
-use crate::nodes::wait_until_known;
-use crate::{output, text};
+use super::{Entry, ImportError};
 
 type Limits = BTreeMap<&'static str, u32>;
 
 /// The changes of buckets that an import has to undo.
-#[derive(Default)]
 pub(crate) struct Room {
     /// The limits that were raised, by bucket, with their former values.
     raised: Mutex<BTreeMap<String, Limits>>,
+    note: fn(String),
 }
 
 impl Room {
+    pub(crate) fn new(note: fn(String)) -> Room {
+        Room { raised: Mutex::default(), note }
+    }
+
     /// Raises the limits that `entry` exceeds. It must be within those that any bucket can have.
     pub(crate) async fn make(&self, client: &Client, entry: &Entry) -> Result<(), Error> {
         // Other entries wait until all nodes know the new limits.
@@ -48,10 +51,10 @@ impl Room {
             if needed > limit as usize {
                 // Each change stays in the history, so there must be few.
                 let raised = needed.next_power_of_two() as u32;
-                output::note(format_args!(
+                (self.note)(format!(
                     "bucket {bucket}: raising {name} from {limit} to {raised} until the import ends"
                 ));
-                set(client, bucket, &[(name, raised)].into()).await?;
+                set(client, bucket, &[(name, raised)].into(), self.note).await?;
                 former.entry(bucket.clone()).or_default().entry(name).or_insert(limit);
             }
         }
@@ -59,10 +62,10 @@ impl Room {
     }
 
     /// Gives the buckets their former limits.
-    pub(crate) async fn restore(&self, client: &Client) -> Result<(), CliError> {
+    pub(crate) async fn restore(&self, client: &Client) -> Result<(), ImportError> {
         let mut failed = Vec::new();
         for (bucket, limits) in take(&mut *self.raised.lock().await) {
-            if let Err(error) = set(client, &bucket, &limits).await {
+            if let Err(error) = set(client, &bucket, &limits, self.note).await {
                 let limits = text::join(limits.iter().map(|(name, was)| format!("{name}={was}")));
                 failed.push(format!("bucket {bucket} had {limits} ({error})"));
             }
@@ -70,19 +73,24 @@ impl Room {
         if failed.is_empty() {
             return Ok(());
         }
-        Err(CliError::Unknown(format!(
+        Err(ImportError::Incomplete(format!(
             "limits may still be raised: {}; lower them with `dyn bucket set`",
             failed.join("; ")
         )))
     }
 }
 
-async fn set(client: &Client, bucket: &str, limits: &Limits) -> Result<(), Error> {
+async fn set(
+    client: &Client,
+    bucket: &str,
+    limits: &Limits,
+    note: fn(String),
+) -> Result<(), Error> {
     let [key_bytes_max, value_bytes_max, siblings_max] =
         ["key_bytes_max", "value_bytes_max", "siblings_max"].map(|name| limits.get(name).copied());
     let change =
         BucketChange { key_bytes_max, value_bytes_max, siblings_max, ..BucketChange::new(bucket) };
     client.propose(change.to_change(), vec![]).await?;
-    wait_until_known(client, output::note).await;
+    wait_until_known(client, note).await;
     Ok(())
 }

@@ -10,7 +10,6 @@ use dynkv_client::ring::NodeId;
 
 use super::ItemError;
 use super::pass::Processed;
-use crate::exit::Exit;
 use crate::text::{count, join, one_line};
 
 /// After this many consecutive failures the cause is the cluster or the file, not the entries.
@@ -56,23 +55,35 @@ pub(crate) struct LeftOut {
 /// Counts of what was done so far.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
+    /// Entries that were written.
     pub(crate) stored: u64,
+    /// The bytes of their values.
     pub(crate) stored_bytes: u64,
+    /// Entries that their keys held already.
     pub(crate) unchanged: u64,
+    /// Entries whose keys were changed or deleted after the export.
     pub(crate) newer: u64,
     /// Those of `newer` of whose change the cluster has no trace.
     pub(crate) missing: u64,
+    /// Entries that were left out, because their keys may be newer.
     pub(crate) in_doubt: u64,
+    /// Entries whose values have all expired.
     pub(crate) expired: u64,
+    /// Entries that were certainly not written.
     pub(crate) refused: u64,
     /// Those of `refused` that wait for the members `awaited`. No number of them stops the import.
     pub(crate) waiting: u64,
+    /// The members without whose answer increments could count twice.
     pub(crate) awaited: BTreeSet<NodeId>,
+    /// Entries that may have been written, or could not be read back.
     pub(crate) unknown: u64,
+    /// Siblings that keys held before an entry replaced them.
     pub(crate) siblings_replaced: u64,
     /// Expired siblings of entries that have others.
     pub(crate) siblings_expired: u64,
+    /// Siblings of entries that an `lww` bucket does not keep.
     pub(crate) siblings_dropped: u64,
+    /// Entries that were read back with their values.
     pub(crate) verified: u64,
     /// Whether the source is an export that lacks keys.
     pub(crate) incomplete: bool,
@@ -230,14 +241,14 @@ impl Tally {
         }
     }
 
-    /// The exit code of the worst outcome.
-    pub(crate) fn exit(&self) -> Exit {
+    /// The worst outcome of an entry; `None` if no entry has failed.
+    pub(crate) fn worst(&self) -> Option<Outcome> {
         if self.unknown + self.in_doubt > 0 || self.incomplete || !self.different.is_empty() {
-            Exit::Unknown
+            Some(Outcome::Unknown)
         } else if self.refused + self.siblings_dropped > 0 {
-            Exit::Refused
+            Some(Outcome::NotDone)
         } else {
-            Exit::Ok
+            None
         }
     }
 }
@@ -269,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn exit_code_is_that_of_the_worst_outcome() {
+    fn worst_outcome_is_that_of_the_import() {
         let mut tally = Tally::default();
         assert_eq!(
             tally.count_write(processed("a", whole(Written::Stored { siblings_replaced: 2 }))),
@@ -277,33 +288,33 @@ mod tests {
         );
         assert_eq!(tally.count_write(processed("b", whole(Written::Unchanged))), None);
         assert_eq!(
-            (tally.exit(), tally.stored, tally.unchanged, tally.stored_bytes),
-            (Exit::Ok, 1, 1, 3)
+            (tally.worst(), tally.stored, tally.unchanged, tally.stored_bytes),
+            (None, 1, 1, 3)
         );
         let line = tally
             .count_write(processed("c", Err(ItemError::Value { bytes: 9, limit: 8 })))
             .unwrap();
         assert_eq!(line, "line of c: not imported: the value has 9 bytes, the limit is 8");
-        assert_eq!(tally.exit(), Exit::Refused);
+        assert_eq!(tally.worst(), Some(Outcome::NotDone));
         assert!(!tally.count_write(processed("d", Ok(Err(refusal())))).unwrap().contains('\n'));
-        assert_eq!(tally.exit(), Exit::Refused);
+        assert_eq!(tally.worst(), Some(Outcome::NotDone));
         tally.count_write(processed("e", Ok(Err(unknown()))));
-        assert_eq!((tally.exit(), tally.refused, tally.unknown), (Exit::Unknown, 2, 1));
+        assert_eq!((tally.worst(), tally.refused, tally.unknown), (Some(Outcome::Unknown), 2, 1));
         assert_eq!(tally.not_written.len(), 2);
 
         let mut tally = Tally::default();
         tally.count_write(processed("a", Err(ItemError::Incomplete { reason: "cut".into() })));
-        assert_eq!((tally.exit(), tally.refused), (Exit::Unknown, 0));
+        assert_eq!((tally.worst(), tally.refused), (Some(Outcome::Unknown), 0));
     }
 
     #[test]
     fn last_entry_of_a_key_counts() {
         let mut tally = Tally::default();
         tally.count_verified(processed("a", Ok(Ok(Some(false)))));
-        assert_eq!(tally.exit(), Exit::Unknown);
+        assert_eq!(tally.worst(), Some(Outcome::Unknown));
         tally.count_verified(processed("a", Ok(Ok(Some(true)))));
         tally.count_verified(processed("b", Ok(Ok(None))));
-        assert_eq!((tally.exit(), tally.verified), (Exit::Ok, 1));
+        assert_eq!((tally.worst(), tally.verified), (None, 1));
     }
 
     #[test]

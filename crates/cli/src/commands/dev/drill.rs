@@ -11,8 +11,7 @@ use clap::{Args, Command, FromArgMatches};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-use crate::commands::export::backup::Backup;
-use crate::commands::export::offline::{Selection, write_end};
+use crate::commands::export::open_backup;
 use crate::commands::import::Import;
 use crate::dev::folder::{Folder, refuse_foreign};
 use crate::error::CliError;
@@ -41,7 +40,7 @@ pub(super) fn prepare(from: &Path, dir: &Path, nodes: Option<u8>) -> Result<Fold
     if dir.exists() {
         refuse_foreign(dir)?;
     }
-    let mut backup = Backup::open(from)?;
+    let mut backup = open_backup(from)?;
     let folder = Folder::open(dir, nodes, None)?;
     let path = dir.join(EXPORT);
     // Like the backup, its copy is only for its owner.
@@ -49,9 +48,7 @@ pub(super) fn prepare(from: &Path, dir: &Path, nodes: Option<u8>) -> Result<Fold
     fs::set_permissions(dir, std::os::unix::fs::PermissionsExt::from_mode(0o700))
         .map_err(CliError::file("protect", dir))?;
     let export = File::create(&path).map_err(CliError::file("create", &path))?;
-    let keys = backup.write_keys(&export, &Selection::default())?;
-    // Without the reason, so that the import fails only if it cannot store a key.
-    write_end(&export, keys, None)?;
+    let keys = backup.export_as_complete(&export)?;
     let (reason, time_ms) = (backup.why_incomplete(), backup.manifest.time_ms());
     let drill = Drill {
         cluster: backup.manifest.cluster,

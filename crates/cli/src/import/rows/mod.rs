@@ -54,6 +54,8 @@ pub(crate) struct Rows {
     hidden: Option<String>,
     /// What the first pass has found: see [`Columns::has_exact_lifetime`].
     has_exact_lifetime: AtomicBool,
+    /// Gets each proposed reading.
+    note: fn(String),
 }
 
 impl Rows {
@@ -63,6 +65,7 @@ impl Rows {
         pipe: Option<Reader>,
         bucket: Option<String>,
         options: RowOptions,
+        note: fn(String),
     ) -> io::Result<Arc<Rows>> {
         let ((inputs, hidden), manifests) = match pipe {
             Some(pipe) => ((vec![Input::pipe(pipe)?], None), None),
@@ -79,6 +82,7 @@ impl Rows {
             manifests,
             hidden,
             has_exact_lifetime,
+            note,
         }))
     }
 

@@ -16,7 +16,6 @@ use super::input::Input;
 use super::options::RowOptions;
 use super::row::{Cell, is_like, letters, listed, shown};
 use super::{Rows, lifetime, trial};
-use crate::output;
 use crate::text::{printable, quoted};
 
 /// So many rows of a table are searched for an example of each column.
@@ -52,7 +51,7 @@ impl Reading {
     }
 }
 
-/// The message for a source whose key is not named. If it has several readings, prints them first.
+/// The message for a source whose key is not named. If it has several readings, notes them first.
 pub(super) fn propose(source: &Arc<Rows>, input: &Input, file: RowFile) -> io::Result<String> {
     let given = &source.options;
     let is_table = file.table().is_some();
@@ -101,7 +100,7 @@ pub(super) fn propose(source: &Arc<Rows>, input: &Input, file: RowFile) -> io::R
             None => lines.extend(trial.examples.iter().cloned()),
         }
         let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();
-        output::note(lines.join("\n    ") + "\n");
+        (source.note)(lines.join("\n    ") + "\n");
     }
     Ok(format!(
         "it is {what}: name the bucket and the key; it has {} readings, so choose the command above that stores what you mean",

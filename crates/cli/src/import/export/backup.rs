@@ -1,61 +1,47 @@
-//! `dyn export --from` with the folder of a backup
+//! The export of a backup.
 
 use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-use dynkv_admin::snapshots::{Coverage, Manifest, verify_parts};
+use dynkv_admin::snapshots::{Coverage, Manifest, Progress, verify_parts};
+use dynkv_admin::{AdminError, text};
 use dynkv_client::proto::Buckets;
 use dynkv_node::MergedSnapshots;
 use serde_json::json;
 
-use super::offline::{Failure, Selection, incomplete, write_end, write_keys};
-use crate::commands::snapshot::show::with_progress;
-use crate::error::CliError;
-use crate::exit::Exit;
-use crate::{output, text};
-
-/// Whether `path` is meant as a backup. [`Manifest::read`] explains an unfinished backup, and a
-/// folder of backups.
-pub(super) fn is_meant(path: &Path) -> bool {
-    let has_manifest = |folder: &Path| {
-        ["manifest.json", "manifest.partial"].iter().any(|name| folder.join(name).exists())
-    };
-    let mut inner = fs::read_dir(path).into_iter().flatten().flatten();
-    // A fetched store has a manifest, too.
-    !path.join("store").exists()
-        && (has_manifest(path) || inner.any(|entry| has_manifest(&entry.path())))
-}
-
-/// Exports the selected keys of the backup in `folder`.
-pub(super) fn run(folder: &Path, selection: &Selection) -> Result<Exit, CliError> {
-    // Every source that cannot be exported ends with the same exit code.
-    Manifest::read(folder).map_err(|error| CliError::Refused(error.to_string()))?;
-    let (mut backup, mut out) = (Backup::open(folder)?, io::stdout().lock());
-    let keys = backup.write_keys(&mut out, selection)?;
-    let reason = backup.why_incomplete();
-    write_end(&mut out, keys, reason.as_deref())?;
-    if let Some(reason) = reason {
-        return Err(incomplete(keys, &reason));
-    }
-    let (keys, time) = (text::count(keys, "key"), text::utc(backup.manifest.time_ms()));
-    output::note(format_args!("complete: {keys} as of {time}"));
-    Ok(Exit::Ok)
-}
+use super::Selection;
+use super::offline::{Failure, incomplete, write_end, write_keys};
+use crate::import::ImportError;
 
 /// The usable files of a backup.
 pub(crate) struct Backup {
+    /// The description of the backup.
     pub(crate) manifest: Manifest,
+    /// A warning for the user about a backup that counts as complete.
+    pub(crate) caveat: Option<&'static str>,
     files: MergedSnapshots,
     buckets: Buckets,
     problems: Vec<String>,
 }
 
 impl Backup {
+    /// Whether `path` is meant as a backup. [`Manifest::read`] explains an unfinished backup, and a
+    /// folder of backups.
+    pub(crate) fn is_meant(path: &Path) -> bool {
+        let has_manifest = |folder: &Path| {
+            ["manifest.json", "manifest.partial"].iter().any(|name| folder.join(name).exists())
+        };
+        let mut inner = fs::read_dir(path).into_iter().flatten().flatten();
+        // A fetched store has a manifest, too.
+        !path.join("store").exists()
+            && (has_manifest(path) || inner.any(|entry| has_manifest(&entry.path())))
+    }
+
     /// Checks all files. A file that differs from the manifest is left out as a whole, because it
     /// may come from another backup.
-    pub(crate) fn open(folder: &Path) -> Result<Backup, CliError> {
-        let refused = |why: &str| CliError::Refused(format!("{} {why}", folder.display()));
+    pub(crate) fn open(folder: &Path, progress: &Progress) -> Result<Backup, AdminError> {
+        let refused = |why: &str| AdminError::Refused(format!("{} {why}", folder.display()));
         let manifest = Manifest::read(folder)?;
         if manifest.is_store() {
             return Err(refused("holds one node's store: read it with `dyn export --from`"));
@@ -66,7 +52,7 @@ impl Backup {
             ));
         }
         let parts = Vec::from_iter(&manifest.nodes);
-        let report = with_progress(|progress| verify_parts(folder, &manifest, &parts, progress));
+        let report = verify_parts(folder, &manifest, &parts, progress);
         let (mut files, mut problems) = (MergedSnapshots::default(), Vec::new());
         problems.extend(report.not_whole.map(|why| format!("the backup is not complete ({why})")));
         for file in report.files {
@@ -75,25 +61,41 @@ impl Backup {
             };
             problems.extend(file.problem.or_else(add).map(|why| format!("{} {why}", file.path)));
         }
+        let mut caveat = None;
         if problems.is_empty() {
             let gap = files.gap_of_new_disks().or_else(|| files.gap_of_absent());
-            if gap.is_none() && files.may_lack_buckets() {
-                output::note(format_args!("warning: {}", Coverage::CAVEAT));
-            }
+            caveat = (gap.is_none() && files.may_lack_buckets()).then_some(Coverage::CAVEAT);
             problems.extend(gap.map(|why| format!("the backup may not be complete ({why})")));
         }
         let buckets = files.buckets().ok_or_else(|| {
             refused(&format!("has no usable file ({}): use another backup", problems.join("; ")))
         })?;
-        Ok(Backup { manifest, files, buckets, problems })
+        Ok(Backup { manifest, caveat, files, buckets, problems })
+    }
+
+    /// Writes the selected keys to stdout, and returns a summary for the user.
+    pub(crate) fn export(mut self, selection: &Selection) -> Result<String, ImportError> {
+        let mut out = io::stdout().lock();
+        let keys = self.write_keys(&mut out, selection)?;
+        let reason = self.why_incomplete();
+        write_end(&mut out, keys, reason.as_deref())?;
+        if let Some(reason) = reason {
+            return Err(incomplete(keys, &reason));
+        }
+        let time = text::utc(self.manifest.time_ms());
+        Ok(format!("complete: {} as of {time}", text::count(keys, "key")))
+    }
+
+    /// Writes all keys as an export that calls itself complete, so that its import fails only if it
+    /// cannot store a key. Returns the number of keys.
+    pub(crate) fn export_as_complete(&mut self, mut out: impl Write) -> Result<u64, ImportError> {
+        let keys = self.write_keys(&mut out, &Selection::default())?;
+        write_end(out, keys, None)?;
+        Ok(keys)
     }
 
     /// Writes an export without its last line. Returns the number of keys.
-    pub(crate) fn write_keys(
-        &mut self,
-        out: impl Write,
-        selection: &Selection,
-    ) -> Result<u64, Failure> {
+    fn write_keys(&mut self, out: impl Write, selection: &Selection) -> Result<u64, Failure> {
         let source = json!({"cluster": self.manifest.cluster, "backup": self.manifest.name});
         let (mut header, time_ms) =
             (super::header(source, &self.buckets, &selection.buckets), self.manifest.time_ms());

@@ -1,60 +1,45 @@
-//! `dyn export --from`
+//! The export of one node's files, and what it shares with that of a backup.
 
+use std::convert::Infallible;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use bytes::Bytes;
 use dynkv_admin::address::Address;
+use dynkv_admin::{AdminError, text};
 use dynkv_client::proto::State;
 use dynkv_node::NodeCopy;
 use dynkv_node::storage::StorageError;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::error::CliError;
-use crate::exit::Exit;
-use crate::import::format;
-use crate::{json, text};
+use super::{Selection, lines};
+use crate::import::{ImportError, format};
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(super) enum Failure {
     #[error(transparent)]
     Source(#[from] StorageError),
     #[error("its output cannot be written ({0})")]
     Output(#[from] io::Error),
 }
 
-impl From<Failure> for CliError {
-    fn from(failure: Failure) -> CliError {
-        CliError::Unknown(format!("the export has ended early: {failure}"))
+impl From<Failure> for ImportError {
+    fn from(failure: Failure) -> ImportError {
+        ImportError::Incomplete(format!("the export has ended early: {failure}"))
     }
 }
 
-/// The keys to export; by default all.
-#[derive(Default)]
-pub(crate) struct Selection {
-    pub(super) buckets: Vec<String>,
-    pub(super) key: Option<String>,
-    pub(super) prefix: Option<String>,
-}
-
-impl Selection {
-    pub(super) fn has(&self, bucket: &str, key: &[u8]) -> bool {
-        (self.buckets.is_empty() || self.buckets.iter().any(|it| it == bucket))
-            && self.key.as_ref().is_none_or(|it| key == it.as_bytes())
-            && self.prefix.as_ref().is_none_or(|it| key.starts_with(it.as_bytes()))
-    }
-}
-
-/// Exports the selected keys of one node's files.
-pub(super) fn run(path: &Path, selection: &Selection) -> Result<Exit, CliError> {
+/// Writes the selected keys of one node's files to stdout. One copy is never a complete export, so
+/// this always ends with an error.
+pub(crate) fn export_copy(path: &Path, selection: &Selection) -> Result<Infallible, ImportError> {
     let scratch = path.is_dir().then(|| scratch_for(path)).transpose()?;
     let copy = NodeCopy::open(path, scratch.as_ref().map_or(path, TempDir::path)).map_err(|error| {
         let reason = match error {
             StorageError::Failed { reason } | StorageError::Damaged { reason } => reason,
             other => other.to_string(),
         };
-        CliError::Refused(format!(
+        AdminError::Refused(format!(
             "{} cannot be exported ({reason}): name the folder of a backup with its manifest.json, a snapshot, or a data directory or store that no node uses",
             path.display()
         ))
@@ -80,8 +65,8 @@ pub(super) fn run(path: &Path, selection: &Selection) -> Result<Exit, CliError> 
     Err(incomplete(keys, &reason))
 }
 
-pub(super) fn incomplete(keys: u64, reason: &str) -> CliError {
-    CliError::Unknown(format!(
+pub(super) fn incomplete(keys: u64, reason: &str) -> ImportError {
+    ImportError::Incomplete(format!(
         "the export is not complete, with {}: {reason}; keep the file: `dyn import` accepts it",
         text::count(keys, "key")
     ))
@@ -89,13 +74,16 @@ pub(super) fn incomplete(keys: u64, reason: &str) -> CliError {
 
 /// The temporary folder that a store needs, and a snapshot does not. A container may have no place
 /// for such folders; then it is beside the store.
-fn scratch_for(store: &Path) -> Result<TempDir, CliError> {
+fn scratch_for(store: &Path) -> Result<TempDir, AdminError> {
     let mut options = tempfile::Builder::new();
     // The folder gets a copy of the store's journals, with their keys and values.
     #[cfg(unix)]
     options.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
     let beside = |error| options.tempdir_in(store.join("..")).map_err(|_| error);
-    options.tempdir().or_else(beside).map_err(CliError::file("write to", tempfile::env::temp_dir()))
+    options
+        .tempdir()
+        .or_else(beside)
+        .map_err(AdminError::file("write to", tempfile::env::temp_dir()))
 }
 
 /// Takes a bucket, a key and its state.
@@ -134,12 +122,12 @@ pub(super) fn write_keys<T>(
             let one_life = has_one_life(&bucket);
             let has_life = has_life(&bucket, &state);
             let address = Address { bucket, key: key.into() };
-            let mut line = json::exported_state(&address, &state, time_ms);
+            let mut line = lines::exported_state(&address, &state, time_ms);
             if has_life {
                 line["has_life"] = true.into();
             }
             if state.has_own_lifetime() && (one_life || has_life) {
-                json::add_own_lifetime(&mut line, state.latest_time().wall_ms());
+                lines::add_own_lifetime(&mut line, state.latest_time().wall_ms());
             }
             writeln!(out, "{line}")?;
         }
@@ -147,20 +135,6 @@ pub(super) fn write_keys<T>(
     })?;
     out.flush()?;
     Ok((keys, scanned))
-}
-
-/// Writes the last line. The export is complete unless there is a `reason`.
-pub(crate) fn write_end(
-    mut out: impl Write,
-    keys: u64,
-    reason: Option<&str>,
-) -> Result<(), Failure> {
-    let mut end = json!({"complete": reason.is_none(), "keys": keys});
-    if let Some(reason) = reason {
-        end["reason"] = reason.into();
-    }
-    writeln!(out, "{end}")?;
-    Ok(out.flush()?)
 }
 
 #[cfg(all(test, unix))]
@@ -175,4 +149,14 @@ mod tests {
         let scratch = scratch_for(store.path()).unwrap();
         assert_eq!(scratch.path().metadata().unwrap().mode() & 0o777, 0o700);
     }
+}
+
+/// Writes the last line. The export is complete unless there is a `reason`.
+pub(super) fn write_end(
+    mut out: impl Write,
+    keys: u64,
+    reason: Option<&str>,
+) -> Result<(), Failure> {
+    writeln!(out, "{}", lines::end(keys, reason))?;
+    Ok(out.flush()?)
 }
