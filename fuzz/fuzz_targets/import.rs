@@ -5,10 +5,10 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    if let Ok(entries) = dynkv_cli::count_import_entries(data) {
+    if let Ok(entries) = dynkv_import::count_entries(data) {
         assert!(entries <= data.split(|byte| *byte == b'\n').count());
     }
-    if let Ok(rows) = dynkv_cli::count_import_rows(data) {
+    if let Ok(rows) = dynkv_import::count_rows(data) {
         assert!(rows <= data.len() / 2);
     }
 });

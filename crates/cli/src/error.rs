@@ -10,12 +10,12 @@ use dynkv_client::net::certs::CertsError;
 use dynkv_client::net::{IdentityError, NameError};
 use dynkv_client::proto::{BucketError, FailureCode};
 use dynkv_client::{ClusterFileError, ConnectError, Error, ParseContextError};
+use dynkv_import::ImportError;
 use dynkv_node::{ConvertError, RestoreError, StartError};
 use thiserror::Error;
 
 use crate::daemon::config::ConfigError;
 use crate::exit::Exit;
-use crate::import::ImportError;
 use crate::value::ValueError;
 
 /// Why a command failed: what happened, to what, and what to do next.

@@ -15,7 +15,6 @@ mod expiry;
 mod fields;
 mod files;
 mod help;
-mod import;
 mod issued;
 mod json;
 mod keys;
@@ -44,8 +43,6 @@ use clap::CommandFactory;
 use crate::args::Cli;
 use crate::error::CliError;
 use crate::exit::Exit;
-#[doc(hidden)]
-pub use crate::import::{count_import_entries, count_import_rows};
 
 /// Runs the command line `args`, which begins with the program's name, and returns its exit code.
 ///

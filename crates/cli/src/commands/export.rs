@@ -7,6 +7,7 @@ use clap::Args;
 use dynkv_admin::address::check_bare;
 use dynkv_admin::snapshots::Manifest;
 use dynkv_client::proto::check_bucket_name;
+use dynkv_import::{Backup, ClusterExport, Selection, export_copy};
 use indicatif::ProgressBar;
 
 use crate::commands::snapshot::show::with_progress;
@@ -14,7 +15,6 @@ use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
-use crate::import::{Backup, ClusterExport, Selection, export_copy};
 use crate::output;
 use crate::signals::Stop;
 

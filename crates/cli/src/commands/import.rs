@@ -4,15 +4,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use dynkv_client::proto::{Outcome, check_bucket_name};
+use dynkv_import::{
+    Encoding, End, ImportOptions, Leased, Preview, Report, RowOptions, Tally, parse_delimiter,
+    parse_encoding, parse_leased,
+};
 use serde_json::json;
 
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::import::{
-    Encoding, End, ImportOptions, Leased, Preview, Report, RowOptions, Tally, parse_delimiter,
-    parse_encoding, parse_leased,
-};
 use crate::signals::Stop;
 use crate::{output, text};
 

@@ -12,7 +12,11 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 /// The packages of the workspace on which each package may depend. Development dependencies are
 /// free, since they do not concern users of a package.
 const ALLOWED: &[(&str, &[&str])] = &[
-    ("dynkv-cli", &["dynkv-node", "dynkv-redis", "dynkv-http", "dynkv-admin", "dynkv-client"]),
+    (
+        "dynkv-cli",
+        &["dynkv-import", "dynkv-node", "dynkv-redis", "dynkv-http", "dynkv-admin", "dynkv-client"],
+    ),
+    ("dynkv-import", &["dynkv-node", "dynkv-http", "dynkv-admin", "dynkv-client"]),
     ("dynkv-redis", &["dynkv-http", "dynkv-admin", "dynkv-client"]),
     ("dynkv-http", &["dynkv-admin", "dynkv-client"]),
     ("dynkv-admin", &["dynkv-client"]),

@@ -7,45 +7,45 @@ use encoding_rs::Encoding;
 
 /// How to read a file of rows. A column is also a member of a JSON object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RowOptions {
+pub struct RowOptions {
     /// The column or member with the key; repeat it to join several, such as a partition key and a
     /// sort key
-    pub(crate) key: Vec<String>,
+    pub key: Vec<String>,
     /// The text between the parts of a joined key [default: /]
-    pub(crate) key_separator: Option<String>,
+    pub key_separator: Option<String>,
     /// The column with the value [default: the whole row, as a JSON object]
-    pub(crate) value: Option<String>,
+    pub value: Option<String>,
     /// The column that says how long the value lives after the import: 30m, 7d, seconds, or none
-    pub(crate) ttl_column: Option<String>,
+    pub ttl_column: Option<String>,
     /// The column that says when the value expires: a date, or seconds or milliseconds since 1970,
     /// such as the TTL attribute of DynamoDB
-    pub(crate) expires_column: Option<String>,
+    pub expires_column: Option<String>,
     /// The keys that have a lease in etcd: skip them, keep them like the others, or let them live
     /// for a time, such as 10m
-    pub(crate) leased: Option<Leased>,
+    pub leased: Option<Leased>,
     /// The encoding of a file without a byte order mark, for example windows-1252 [default: UTF-8
     /// or UTF-16]
-    pub(crate) encoding: Option<&'static Encoding>,
+    pub encoding: Option<&'static Encoding>,
     /// The character between cells, or tab [default: a comma, a semicolon, a tab or |]
-    pub(crate) delimiter: Option<u8>,
+    pub delimiter: Option<u8>,
     /// Read quotes in cells as ordinary characters
-    pub(crate) no_quotes: bool,
+    pub no_quotes: bool,
     /// A backslash makes the next character of any cell an ordinary one, as in the CSV of
     /// Cassandra's cqlsh
-    pub(crate) backslash: bool,
+    pub backslash: bool,
     /// A backslash escapes a quote or a backslash, but only inside quotes, as in the CSV of DSBulk
-    pub(crate) dsbulk: bool,
+    pub dsbulk: bool,
     /// The names of all columns of a table that has no header
-    pub(crate) header: Vec<String>,
+    pub header: Vec<String>,
     /// The column of --value is in Base64, as in an export of Consul; null is an empty value
-    pub(crate) base64: bool,
+    pub base64: bool,
     /// Each member of a JSON object is a row, with the columns `key` and `value`
-    pub(crate) members: bool,
+    pub members: bool,
 }
 
 /// The treatment of a key with a lease, whose remaining time the export of etcd lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Leased {
+pub enum Leased {
     /// The key is left out.
     Skip,
     /// The key gets this lifetime.
@@ -98,7 +98,7 @@ impl RowOptions {
 }
 
 /// Reads `skip`, `keep` or a time.
-pub(crate) fn parse_leased(text: &str) -> Result<Leased, &'static str> {
+pub fn parse_leased(text: &str) -> Result<Leased, &'static str> {
     match (text, parse_ttl(text)) {
         ("skip", _) => Ok(Leased::Skip),
         ("keep", _) => Ok(Leased::Live(Lifetime::OfBucket)),
@@ -108,7 +108,7 @@ pub(crate) fn parse_leased(text: &str) -> Result<Leased, &'static str> {
 }
 
 /// Reads the name of an encoding.
-pub(crate) fn parse_encoding(text: &str) -> Result<&'static Encoding, &'static str> {
+pub fn parse_encoding(text: &str) -> Result<&'static Encoding, &'static str> {
     // Python writes latin-1 and utf_8.
     let labels = [text.to_owned(), text.replace('_', "-"), text.replace(['-', '_'], "")];
     let known = |label: &String| Encoding::for_label_no_replacement(label.as_bytes());
@@ -117,7 +117,7 @@ pub(crate) fn parse_encoding(text: &str) -> Result<&'static Encoding, &'static s
 }
 
 /// Reads `tab` or one character.
-pub(crate) fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
+pub fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
         [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),

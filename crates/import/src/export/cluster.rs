@@ -16,8 +16,8 @@ use serde_json::json;
 
 use super::writer::Writer;
 use super::{Selection, has_own_life, header, lines};
-use crate::import::origin::origin;
-use crate::import::{ImportError, format};
+use crate::origin::origin;
+use crate::{ImportError, format};
 
 /// The default time limit of a request. It is long, because an export may take hours and should
 /// survive the restart of a node.
@@ -28,25 +28,25 @@ const FAILURES_IN_A_ROW_MAX: u32 = 50;
 
 /// How to export the keys of a cluster.
 #[derive(Debug)]
-pub(crate) struct ClusterExport {
+pub struct ClusterExport {
     /// The keys to export.
-    pub(crate) selection: Selection,
+    pub selection: Selection,
     /// Reads only this many replicas of each key, even if that can miss writes.
-    pub(crate) r: Option<u8>,
+    pub r: Option<u8>,
     /// How many keys to read at a time.
-    pub(crate) concurrency: usize,
+    pub concurrency: usize,
     /// The time limit of each request, if the user has chosen one.
-    pub(crate) timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
     /// Shows the number of written keys and bytes.
-    pub(crate) bar: ProgressBar,
+    pub bar: ProgressBar,
     /// Gets each message for the user.
-    pub(crate) note: fn(String),
+    pub note: fn(String),
 }
 
 impl ClusterExport {
     /// Writes the export to stdout, and returns a summary for the user. If `interrupt` ends first,
     /// the export ends as an incomplete one.
-    pub(crate) async fn run(
+    pub async fn run(
         &self,
         client: &Client,
         interrupt: impl Future,

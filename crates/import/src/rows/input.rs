@@ -16,7 +16,7 @@ use super::dynamodb::is_manifest;
 use super::file::RowFile;
 use super::options::RowOptions;
 use super::row::invalid;
-use crate::import::packed::{Counted, unpacked};
+use crate::packed::{Counted, unpacked};
 
 pub(super) const CHANGED: &str =
     "it has changed during the import: repeat the command when the file is complete";

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use data_encoding::BASE64;
+use dynkv_admin::text::count;
 use serde::de::IgnoredAny;
 use walkdir::WalkDir;
 
 use super::row::{Cell, Row, shown};
 use super::scanner::{members, parts};
-use crate::text::count;
 
 type Cells = [(Arc<str>, Cell)];
 

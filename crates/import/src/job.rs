@@ -32,7 +32,7 @@ const IN_FLIGHT_BYTES_MAX: u64 = 8 * 1024 * 1024;
 type ReadItems = Box<dyn FnMut(Target) -> io::Result<Items>>;
 
 /// A source that has passed the checks which need no cluster.
-pub(crate) struct Checked<'a> {
+pub struct Checked<'a> {
     options: &'a ImportOptions,
     /// The first line of an export.
     header: Option<Header>,
@@ -42,64 +42,64 @@ pub(crate) struct Checked<'a> {
 
 /// What to import, and how.
 #[derive(Debug)]
-pub(crate) struct ImportOptions {
+pub struct ImportOptions {
     /// A file, a folder, or `-` for standard input.
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
     /// The bucket for all entries, whatever bucket they name.
-    pub(crate) bucket: Option<String>,
+    pub bucket: Option<String>,
     /// How to read the source, if it consists of rows.
-    pub(crate) rows: RowOptions,
+    pub rows: RowOptions,
     /// Also restores keys that were changed or deleted after the export.
-    pub(crate) replace_newer: bool,
+    pub replace_newer: bool,
     /// Also restores the keys that the exporting cluster itself lacks now.
-    pub(crate) restore_missing: bool,
+    pub restore_missing: bool,
     /// Reads everything back afterwards, and compares it.
-    pub(crate) verify: bool,
+    pub verify: bool,
     /// How many entries to write at a time.
-    pub(crate) concurrency: usize,
+    pub concurrency: usize,
     /// The time limit of each request, if the user has chosen one.
-    pub(crate) timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
     /// Gets each message for the user.
-    pub(crate) note: fn(String),
+    pub note: fn(String),
     /// Makes a progress bar with this length and this template.
-    pub(crate) progress: fn(u64, &str) -> ProgressBar,
+    pub progress: fn(u64, &str) -> ProgressBar,
 }
 
 /// The result of an import that has begun to write.
 #[derive(Debug)]
-pub(crate) struct Report {
+pub struct Report {
     /// The counts of its entries.
-    pub(crate) tally: Tally,
+    pub tally: Tally,
     /// How its last pass has ended.
-    pub(crate) end: End,
+    pub end: End,
     /// The time of the pass that writes.
-    pub(crate) took: Duration,
+    pub took: Duration,
     /// Why the buckets did not get their former limits or their quotas afterwards.
-    pub(crate) failure: Option<ImportError>,
+    pub failure: Option<ImportError>,
 }
 
 impl Checked<'_> {
     /// Reads all entries without a cluster.
-    pub(crate) fn preview(mut self) -> Result<Preview, AdminError> {
+    pub fn preview(mut self) -> Result<Preview, AdminError> {
         let items = self.items(Target::of_export(self.options.bucket.clone()))?;
         Ok(preview::of(items, self.options.note))
     }
 
     /// Waits for other imports of the same file. Later ones wait until the result is dropped.
-    pub(crate) fn lock(&self) -> Result<Option<File>, AdminError> {
+    pub fn lock(&self) -> Result<Option<File>, AdminError> {
         let ImportOptions { path, note, .. } = self.options;
         lock::take(path, *note).map_err(AdminError::file("lock", path))
     }
 
     /// Gives the buckets the properties that an export names. This precedes the import.
-    pub(crate) async fn set_properties(&self, client: &Client) -> Result<(), AdminError> {
+    pub async fn set_properties(&self, client: &Client) -> Result<(), AdminError> {
         let Some(header) = &self.header else { return Ok(()) };
         properties::set(client, header, self.options.bucket.is_some(), self.options.note).await
     }
 
     /// Writes the entries, and verifies them if the options say so. A pass ends early when its call
     /// of `interrupt` returns.
-    pub(crate) async fn import(
+    pub async fn import(
         mut self,
         client: &Client,
         mut interrupt: impl AsyncFnMut(),
@@ -158,7 +158,7 @@ impl Checked<'_> {
 
 impl ImportOptions {
     /// Opens the source, and makes the checks that need no cluster.
-    pub(crate) fn check(&self) -> Result<Checked<'_>, AdminError> {
+    pub fn check(&self) -> Result<Checked<'_>, AdminError> {
         let read = || AdminError::file("read", self.name());
         let source = Source::of(&self.path).map_err(read())?;
         if let Source::Tree(root) = &source {

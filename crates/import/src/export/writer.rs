@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::{PIECE_BYTES, raise_format};
-use crate::import::ImportError;
+use crate::ImportError;
 
 /// The first line names the format, which depends on the keys. So this many bytes of lines wait for
 /// a key that needs a later format. A longer export gets the highest that its cluster can need.

@@ -3,11 +3,11 @@
 use std::io::{self, BufRead};
 use std::sync::Arc;
 
+use dynkv_admin::text::{bytes, one_line};
 use serde::de::IgnoredAny;
 
 use super::decode::LineCount;
 use super::row::{CELLS_MAX, Cell, Place, ROW_BYTES_MAX, repeated, shown, write_quoted};
-use crate::text::{bytes, one_line};
 
 /// Follows strings and brackets, one byte at a time.
 #[derive(Default)]
@@ -232,7 +232,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::import::rows::row::Row;
+    use crate::rows::row::Row;
 
     proptest! {
         #[test]

@@ -13,21 +13,21 @@ use dynkv_client::vclock::CausalContext;
 use dynkv_http::json;
 use serde_json::{Value, json};
 
-use crate::import::format;
-use crate::import::properties::unchosen_names;
+use crate::format;
+use crate::properties::unchosen_names;
 
 /// Lines are written in pieces of about this size.
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// The keys to export; by default all.
 #[derive(Debug, Default)]
-pub(crate) struct Selection {
+pub struct Selection {
     /// The names of the buckets; empty for all.
-    pub(crate) buckets: Vec<String>,
+    pub buckets: Vec<String>,
     /// Only this key of each bucket.
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
     /// Only the keys that begin with this text.
-    pub(crate) prefix: Option<String>,
+    pub prefix: Option<String>,
 }
 
 impl Selection {

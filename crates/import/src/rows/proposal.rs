@@ -8,6 +8,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
 
 use data_encoding::BASE64;
+use dynkv_admin::text::{printable, quoted};
 
 use super::columns::unwrapped;
 use super::decode::Text;
@@ -16,7 +17,6 @@ use super::input::Input;
 use super::options::RowOptions;
 use super::row::{Cell, is_like, letters, listed, shown};
 use super::{Rows, lifetime, trial};
-use crate::text::{printable, quoted};
 
 /// So many rows of a table are searched for an example of each column.
 const TABLE_ROWS_MAX: usize = 1000;

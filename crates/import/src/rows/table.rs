@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::io::{self, BufReader};
 use std::sync::Arc;
 
+use dynkv_admin::text::count;
+
 use super::decode::{Reader, Text};
 use super::options::RowOptions;
 use super::records::{Record, Records, filled, is_blank, is_space};
 use super::row::{Cell, Place, Row, is_like, letters, listed, repeated, shown};
-use crate::text::count;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header is among this many first rows that are not empty.

@@ -4,7 +4,7 @@ use dynkv_admin::AdminError;
 
 /// Why an import or an export has failed, and what to do next.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ImportError {
+pub enum ImportError {
     /// A source is invalid or refused, or a request has failed.
     #[error(transparent)]
     Admin(#[from] AdminError),

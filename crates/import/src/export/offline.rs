@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{Selection, lines};
-use crate::import::{ImportError, format};
+use crate::{ImportError, format};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
@@ -32,7 +32,7 @@ impl From<Failure> for ImportError {
 
 /// Writes the selected keys of one node's files to stdout. One copy is never a complete export, so
 /// this always ends with an error.
-pub(crate) fn export_copy(path: &Path, selection: &Selection) -> Result<Infallible, ImportError> {
+pub fn export_copy(path: &Path, selection: &Selection) -> Result<Infallible, ImportError> {
     let scratch = path.is_dir().then(|| scratch_for(path)).transpose()?;
     let copy = NodeCopy::open(path, scratch.as_ref().map_or(path, TempDir::path)).map_err(|error| {
         let reason = match error {

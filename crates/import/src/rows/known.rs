@@ -1,6 +1,6 @@
 //! Formats that an import recognises and cannot read, each with the way to convert it.
 
-use crate::import::backup::{is_manifest, is_snapshot};
+use crate::backup::{is_manifest, is_snapshot};
 
 /// The bytes at the start of a file that [`other_format`] needs.
 pub(super) const START_BYTES: usize = 4096;

@@ -19,9 +19,9 @@ const VALUE_CHARS_MAX: usize = 200;
 
 /// What an import would store.
 #[derive(Debug)]
-pub(crate) struct Preview {
+pub struct Preview {
     /// The counts of all entries.
-    pub(crate) tally: Tally,
+    pub tally: Tally,
     value_bytes_max: u64,
     first: Vec<Entry>,
 }
@@ -64,7 +64,7 @@ pub(super) fn of(items: Items, note: fn(String)) -> Preview {
 
 impl Preview {
     /// The totals and the first entries.
-    pub(crate) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         json!({
             "dry_run": true,
             "keys": self.tally.stored,
@@ -78,13 +78,13 @@ impl Preview {
     }
 
     /// The first entries as a table; empty if there are none.
-    pub(crate) fn table(&self) -> String {
+    pub fn table(&self) -> String {
         let rows = Vec::from_iter(self.first.iter().flat_map(cells));
         if rows.is_empty() { String::new() } else { table(rows) }
     }
 
     /// The totals in one line.
-    pub(crate) fn summary(&self) -> String {
+    pub fn summary(&self) -> String {
         let Preview { tally, value_bytes_max, .. } = self;
         let mut line = format!(
             "dry run, nothing was written: {} ({}), the longest value has {}",

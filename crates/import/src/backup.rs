@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use dynkv_admin::text::quoted;
 use walkdir::WalkDir;
 
 use super::packed::unpacked;
-use crate::text::quoted;
 
 /// Enough to recognise a snapshot or a manifest.
 const START_BYTES: u64 = 64;

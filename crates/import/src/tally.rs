@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use dynkv_admin::address::Address;
+use dynkv_admin::text::{count, join, one_line};
 use dynkv_client::Error;
 use dynkv_client::proto::{FailureCode, Outcome};
 use dynkv_client::ring::NodeId;
 
 use super::ItemError;
 use super::pass::Processed;
-use crate::text::{count, join, one_line};
 
 /// After this many consecutive failures the cause is the cluster or the file, not the entries.
 const FAILURES_IN_A_ROW_MAX: u32 = 50;
@@ -54,50 +54,50 @@ pub(crate) struct LeftOut {
 
 /// Counts of what was done so far.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub struct Tally {
     /// Entries that were written.
-    pub(crate) stored: u64,
+    pub stored: u64,
     /// The bytes of their values.
-    pub(crate) stored_bytes: u64,
+    pub stored_bytes: u64,
     /// Entries that their keys held already.
-    pub(crate) unchanged: u64,
+    pub unchanged: u64,
     /// Entries whose keys were changed or deleted after the export.
-    pub(crate) newer: u64,
+    pub newer: u64,
     /// Those of `newer` of whose change the cluster has no trace.
-    pub(crate) missing: u64,
+    pub missing: u64,
     /// Entries that were left out, because their keys may be newer.
-    pub(crate) in_doubt: u64,
+    pub in_doubt: u64,
     /// Entries whose values have all expired.
-    pub(crate) expired: u64,
+    pub expired: u64,
     /// Entries that were certainly not written.
-    pub(crate) refused: u64,
+    pub refused: u64,
     /// Those of `refused` that wait for the members `awaited`. No number of them stops the import.
-    pub(crate) waiting: u64,
+    pub waiting: u64,
     /// The members without whose answer increments could count twice.
-    pub(crate) awaited: BTreeSet<NodeId>,
+    pub awaited: BTreeSet<NodeId>,
     /// Entries that may have been written, or could not be read back.
-    pub(crate) unknown: u64,
+    pub unknown: u64,
     /// Siblings that keys held before an entry replaced them.
-    pub(crate) siblings_replaced: u64,
+    pub siblings_replaced: u64,
     /// Expired siblings of entries that have others.
-    pub(crate) siblings_expired: u64,
+    pub siblings_expired: u64,
     /// Siblings of entries that an `lww` bucket does not keep.
-    pub(crate) siblings_dropped: u64,
+    pub siblings_dropped: u64,
     /// Entries that were read back with their values.
-    pub(crate) verified: u64,
+    pub verified: u64,
     /// Whether the source is an export that lacks keys.
-    pub(crate) incomplete: bool,
+    pub incomplete: bool,
     /// Keys that were not written.
     pub(crate) not_written: BTreeSet<Address>,
     /// Keys that hold another value than the accepted one, with the place of the entry.
-    pub(crate) different: BTreeMap<Address, String>,
+    pub different: BTreeMap<Address, String>,
     failures_in_a_row: u32,
     /// The lines that were refused because they are not entries.
     malformed: u64,
     /// Whether the last failure was that no node was reached.
-    pub(crate) disconnected: bool,
+    pub disconnected: bool,
     /// The first refusal at the quota of a bucket, which stops the import.
-    pub(crate) over_quota: Option<String>,
+    pub over_quota: Option<String>,
 }
 
 impl Tally {
@@ -231,7 +231,7 @@ impl Tally {
     }
 
     /// Names the option that would import what was left out.
-    pub(crate) fn advice(&self) -> Option<&'static str> {
+    pub fn advice(&self) -> Option<&'static str> {
         if self.newer > 0 {
             Some("to also restore the keys that were changed or deleted, add --replace-newer")
         } else if self.malformed > 0 && self.stored + self.unchanged + self.expired == 0 {
@@ -242,7 +242,7 @@ impl Tally {
     }
 
     /// The worst outcome of an entry; `None` if no entry has failed.
-    pub(crate) fn worst(&self) -> Option<Outcome> {
+    pub fn worst(&self) -> Option<Outcome> {
         if self.unknown + self.in_doubt > 0 || self.incomplete || !self.different.is_empty() {
             Some(Outcome::Unknown)
         } else if self.refused + self.siblings_dropped > 0 {

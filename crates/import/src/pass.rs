@@ -27,7 +27,7 @@ pub(crate) struct Processed<T> {
 
 /// How a pass ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub enum End {
     /// All items were processed.
     Finished,
     /// Too many entries have failed.
@@ -146,7 +146,7 @@ mod tests {
     use tokio::task::yield_now;
 
     use super::*;
-    use crate::import::Version;
+    use crate::Version;
 
     fn entry(key: Vec<u8>, value: Vec<u8>) -> Entry {
         let address = Address { bucket: "b".into(), key };

@@ -9,7 +9,7 @@ use dynkv_client::proto::Lifetime;
 use super::options::RowOptions;
 use super::row::shown;
 use super::{Keyed, Pass, Rows};
-use crate::import::preview;
+use crate::preview;
 
 /// So many rows are tried at least. Further rows are read while two trials have stored the same.
 const ROWS_MIN: usize = 1000;

@@ -12,14 +12,14 @@ use serde_json::json;
 
 use super::Selection;
 use super::offline::{Failure, incomplete, write_end, write_keys};
-use crate::import::ImportError;
+use crate::ImportError;
 
 /// The usable files of a backup.
-pub(crate) struct Backup {
+pub struct Backup {
     /// The description of the backup.
-    pub(crate) manifest: Manifest,
+    pub manifest: Manifest,
     /// A warning for the user about a backup that counts as complete.
-    pub(crate) caveat: Option<&'static str>,
+    pub caveat: Option<&'static str>,
     files: MergedSnapshots,
     buckets: Buckets,
     problems: Vec<String>,
@@ -28,7 +28,7 @@ pub(crate) struct Backup {
 impl Backup {
     /// Whether `path` is meant as a backup. [`Manifest::read`] explains an unfinished backup, and a
     /// folder of backups.
-    pub(crate) fn is_meant(path: &Path) -> bool {
+    pub fn is_meant(path: &Path) -> bool {
         let has_manifest = |folder: &Path| {
             ["manifest.json", "manifest.partial"].iter().any(|name| folder.join(name).exists())
         };
@@ -40,7 +40,7 @@ impl Backup {
 
     /// Checks all files. A file that differs from the manifest is left out as a whole, because it
     /// may come from another backup.
-    pub(crate) fn open(folder: &Path, progress: &Progress) -> Result<Backup, AdminError> {
+    pub fn open(folder: &Path, progress: &Progress) -> Result<Backup, AdminError> {
         let refused = |why: &str| AdminError::Refused(format!("{} {why}", folder.display()));
         let manifest = Manifest::read(folder)?;
         if manifest.is_store() {
@@ -74,7 +74,7 @@ impl Backup {
     }
 
     /// Writes the selected keys to stdout, and returns a summary for the user.
-    pub(crate) fn export(mut self, selection: &Selection) -> Result<String, ImportError> {
+    pub fn export(mut self, selection: &Selection) -> Result<String, ImportError> {
         let mut out = io::stdout().lock();
         let keys = self.write_keys(&mut out, selection)?;
         let reason = self.why_incomplete();
@@ -88,7 +88,7 @@ impl Backup {
 
     /// Writes all keys as an export that calls itself complete, so that its import fails only if it
     /// cannot store a key. Returns the number of keys.
-    pub(crate) fn export_as_complete(&mut self, mut out: impl Write) -> Result<u64, ImportError> {
+    pub fn export_as_complete(&mut self, mut out: impl Write) -> Result<u64, ImportError> {
         let keys = self.write_keys(&mut out, &Selection::default())?;
         write_end(out, keys, None)?;
         Ok(keys)
@@ -109,7 +109,7 @@ impl Backup {
     }
 
     /// Why the written keys may differ from those that the cluster had.
-    pub(crate) fn why_incomplete(&self) -> Option<String> {
+    pub fn why_incomplete(&self) -> Option<String> {
         let problems = text::one_line(&self.problems.join("; "));
         (!problems.is_empty())
             .then(|| format!("{problems}, so values may be missing, old or deleted"))

@@ -5,10 +5,11 @@
 use std::io::{self, BufRead};
 use std::mem::take;
 
+use dynkv_admin::text::bytes;
+
 use super::decode::LineCount;
 use super::options::RowOptions;
 use super::row::{CELLS_MAX, Place, ROW_BYTES_MAX};
-use crate::text::bytes;
 
 const NOT_CLOSED: &str = "opens a quote that is not closed at the end of the cell: close it, and double each quote inside";
 const SPACED: &str = "has a space before its opening quote: remove the space";

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use data_encoding::BASE64;
+use dynkv_admin::text::count;
 use dynkv_client::proto::Lifetime;
 
 use super::file::Format;
@@ -13,8 +14,7 @@ use super::lifetime;
 use super::options::{Leased, RowOptions};
 use super::row::{Cell, Row, is_like, listed, shown};
 use super::scanner::{members, parts};
-use crate::import::Version;
-use crate::text::count;
+use crate::Version;
 
 const JSON: &str = "application/json";
 /// The labels that spreadsheets give to a row of sums.

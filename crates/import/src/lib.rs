@@ -1,4 +1,4 @@
-//! Importing: the entries of a source, and the passes that write and verify them.
+#![doc = include_str!("../README.md")]
 
 mod backup;
 mod error;
@@ -32,20 +32,18 @@ use dynkv_client::proto::{
 use dynkv_client::typed::TypedError;
 use dynkv_client::vclock::Dot;
 
-pub(crate) use encoding_rs::Encoding;
+pub use encoding_rs::Encoding;
 
-pub(crate) use self::error::ImportError;
-pub(crate) use self::export::Selection;
-pub(crate) use self::export::backup::Backup;
-pub(crate) use self::export::cluster::ClusterExport;
-pub(crate) use self::export::offline::export_copy;
-pub(crate) use self::job::{ImportOptions, Report};
-pub(crate) use self::pass::End;
-pub(crate) use self::preview::Preview;
-pub(crate) use self::rows::options::{
-    Leased, RowOptions, parse_delimiter, parse_encoding, parse_leased,
-};
-pub(crate) use self::tally::Tally;
+pub use self::error::ImportError;
+pub use self::export::Selection;
+pub use self::export::backup::Backup;
+pub use self::export::cluster::ClusterExport;
+pub use self::export::offline::export_copy;
+pub use self::job::{Checked, ImportOptions, Report};
+pub use self::pass::End;
+pub use self::preview::Preview;
+pub use self::rows::options::{Leased, RowOptions, parse_delimiter, parse_encoding, parse_leased};
+pub use self::tally::Tally;
 
 /// Where an import writes, and the limits there.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -276,7 +274,7 @@ impl Target {
 
 /// For the fuzzer: the number of valid entries in a file. Short input reaches the limits.
 #[doc(hidden)]
-pub fn count_import_entries(file: &[u8]) -> std::io::Result<usize> {
+pub fn count_entries(file: &[u8]) -> std::io::Result<usize> {
     let default = Limits { key: 16, value: 32 };
     let target = Target { bucket: None, limits: BTreeMap::new(), default };
     let (header, rest) = ndjson::read_header(file)?;
@@ -285,6 +283,6 @@ pub fn count_import_entries(file: &[u8]) -> std::io::Result<usize> {
 
 /// For the fuzzer: the number of rows with a key in a CSV or JSON file.
 #[doc(hidden)]
-pub fn count_import_rows(file: &[u8]) -> std::io::Result<usize> {
+pub fn count_rows(file: &[u8]) -> std::io::Result<usize> {
     rows::count_rows(file)
 }

@@ -40,7 +40,7 @@ use self::pages::Pages;
 use self::repeats::{Found, Repeats};
 use self::row::{Place, invalid, shown};
 use super::{Entry, Item, ItemError, Items, Target, Version};
-use crate::text::quoted;
+use dynkv_admin::text::quoted;
 
 /// A source of rows, and the user's instructions for it.
 pub(crate) struct Rows {
