@@ -8,11 +8,12 @@ use clap::{FromArgMatches, Parser, Subcommand};
 use dynkv_client::proto::{BucketChange, BucketFlag};
 
 use crate::commands;
-use crate::daemon::environment::{ignore_empty_tmpdir, without_empty_variables};
-use crate::daemon::logging::{self, LogOptions};
+use crate::daemon::logging;
+use crate::environment::{ignore_empty_tmpdir, without_empty_variables};
 use crate::error::CliError;
 use crate::exit::{self, Exit};
 use crate::output;
+use crate::serving::LogOptions;
 use crate::value::ValueArgument;
 
 /// An always writable, masterless key-value store

@@ -6,8 +6,8 @@ use dynkv_client::net::certs::{CertificateAuthority, Validity};
 use dynkv_client::net::{Credential, PeerName};
 use dynkv_client::ring::NodeId;
 
-use crate::error::CliError;
-use crate::files::{self, Access};
+use crate::daemon::DaemonError;
+use crate::daemon::files::{self, Access};
 
 /// The files of an authority in its folder.
 pub(crate) fn ca_paths(dir: &Path) -> [PathBuf; 2] {
@@ -15,7 +15,7 @@ pub(crate) fn ca_paths(dir: &Path) -> [PathBuf; 2] {
 }
 
 /// Reads the authority that `dyn cert ca` wrote to `dir`.
-pub(crate) fn load_ca(dir: &Path) -> Result<CertificateAuthority, CliError> {
+pub(crate) fn load_ca(dir: &Path) -> Result<CertificateAuthority, DaemonError> {
     let [cert, key] = ca_paths(dir);
     if !cert.exists() {
         let below = dir.join("ca");
@@ -25,7 +25,7 @@ pub(crate) fn load_ca(dir: &Path) -> Result<CertificateAuthority, CliError> {
             "give the folder that `dyn cluster init` or `dyn cert ca` wrote, such as shop/ca. A new CA does not fit an existing cluster".into()
         };
         let dir = dir.display();
-        return Err(CliError::Usage(format!(
+        return Err(DaemonError::Usage(format!(
             "there is no certificate authority in {dir}: {advice}"
         )));
     }
@@ -33,10 +33,10 @@ pub(crate) fn load_ca(dir: &Path) -> Result<CertificateAuthority, CliError> {
 }
 
 /// Writes an authority to `dir`.
-pub(crate) fn save_ca(ca: &CertificateAuthority, dir: &Path) -> Result<(), CliError> {
+pub(crate) fn save_ca(ca: &CertificateAuthority, dir: &Path) -> Result<(), DaemonError> {
     let [cert, key] = ca_paths(dir);
     files::write(&key, ca.key_pem().as_bytes(), Access::Private)?;
-    files::write(&cert, ca.cert_pem().as_bytes(), Access::Public)
+    Ok(files::write(&cert, ca.cert_pem().as_bytes(), Access::Public)?)
 }
 
 /// Issues the certificates of the nodes `ids`, for the HTTPS names `hosts`. Returns the contents of
@@ -46,7 +46,7 @@ pub(crate) fn issue_nodes(
     ids: &[NodeId],
     hosts: &[String],
     validity: Validity,
-) -> Result<[String; 2], CliError> {
+) -> Result<[String; 2], DaemonError> {
     let (mut certificates, mut keys) = (String::new(), String::new());
     for id in ids {
         let issued = ca.issue_for(&PeerName::node(ca.cluster(), *id)?, hosts, validity)?;

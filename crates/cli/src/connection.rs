@@ -1,13 +1,10 @@
 //! Connecting to the cluster: the options that all commands share, and the runtime they use.
 
-use std::future::Future;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::time::Duration;
 
 use clap::Args;
 use dynkv_client::{Client, ClusterFile, ClusterFileError, ConnectError, Options};
-use tokio::runtime;
 
 use crate::dev::CLUSTER;
 use crate::error::CliError;
@@ -90,46 +87,9 @@ fn load(path: &Path) -> Result<ClusterFile, CliError> {
     }
 }
 
-/// Runs `future` on a current-thread runtime, the cheapest kind for a command that mostly waits.
+/// Runs the asynchronous part of a command.
 pub(crate) fn block_on<T>(
     future: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
-    let runtime = runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| {
-        CliError::Refused(format!(
-            "cannot start ({error}): raise the limits on processes and open files"
-        ))
-    })?;
-    // Boxed, so that the runtime's loop is compiled once and not for each command.
-    let future: Pin<Box<dyn Future<Output = Result<T, CliError>>>> = Box::pin(future);
-    let outcome = runtime.block_on(future);
-    // Without waiting for a name server that does not answer.
-    runtime.shutdown_background();
-    outcome
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::mpsc;
-
-    use tokio::sync::oneshot;
-
-    use super::*;
-
-    #[test]
-    fn command_ends_while_a_name_is_looked_up() {
-        let (answer, answered) = mpsc::channel();
-        let (begin, begun) = oneshot::channel();
-        let ended = block_on(async {
-            // The runtime looks up names on such threads.
-            drop(tokio::task::spawn_blocking(move || {
-                begin.send(()).unwrap();
-                answered.recv_timeout(Duration::from_secs(20))
-            }));
-            begun.await.unwrap();
-            Ok(())
-        });
-        assert!(ended.is_ok());
-        answer.send(()).expect("the lookup still waits for its answer");
-    }
+    crate::daemon::block_on(future)?
 }

@@ -6,7 +6,7 @@ use dynkv_admin::members::spec::{MemberSpec, split_address};
 use dynkv_admin::problems::PARTITIONS_OF_NODE_MIN;
 use dynkv_client::ring::{Member, NodeId, PartitionCount};
 
-use crate::error::CliError;
+use crate::daemon::DaemonError;
 
 /// The most nodes of one process.
 const NODES_MAX: usize = 64;
@@ -38,9 +38,9 @@ pub(crate) fn partitions_for(nodes: usize) -> PartitionCount {
 }
 
 /// The id of the node with this number on `host`, such as `db1-2`.
-pub(crate) fn numbered(host: NodeId, number: usize) -> Result<NodeId, CliError> {
+pub(crate) fn numbered(host: NodeId, number: usize) -> Result<NodeId, DaemonError> {
     format!("{host}-{number}").parse().map_err(|_| {
-        CliError::Usage(format!("{host} is too long for the ids of its nodes: use a shorter id"))
+        DaemonError::Usage(format!("{host} is too long for the ids of its nodes: use a shorter id"))
     })
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn node_ids(
     host: NodeId,
     present: &[NodeId],
     count: usize,
-) -> Result<Vec<NodeId>, CliError> {
+) -> Result<Vec<NodeId>, DaemonError> {
     let mut ids = if present.is_empty() { vec![host] } else { present.to_vec() };
     ids.truncate(count);
     for number in ids.len() + 1..=count {
@@ -65,16 +65,16 @@ pub(crate) fn node_ids(
 }
 
 /// The port of the node with this index, if the first node has `first`.
-pub(crate) fn port_of(first: u16, index: usize) -> Result<u16, CliError> {
+pub(crate) fn port_of(first: u16, index: usize) -> Result<u16, DaemonError> {
     u16::try_from(usize::from(first) + index).map_err(|_| {
-        CliError::Usage(format!(
+        DaemonError::Usage(format!(
             "the nodes of a host need consecutive ports: choose a lower first port than {first}"
         ))
     })
 }
 
 /// The address of the node with this index, if the first node has `first`.
-pub(crate) fn address_of(first: &str, index: usize) -> Result<String, CliError> {
+pub(crate) fn address_of(first: &str, index: usize) -> Result<String, DaemonError> {
     let (host, port) = split_address(first);
     Ok(format!("{host}:{}", port_of(port, index)?))
 }
@@ -107,7 +107,7 @@ impl HostSpec {
     }
 
     /// All nodes of the host.
-    pub(crate) fn members(&self) -> Result<Vec<MemberSpec>, CliError> {
+    pub(crate) fn members(&self) -> Result<Vec<MemberSpec>, DaemonError> {
         let mut first = self.first.member.clone();
         if self.nodes() > 1 && first.host.is_empty() {
             first.host = first.id.to_string();

@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use dynkv_admin::AdminError;
 use dynkv_admin::address::AddressError;
 use dynkv_admin::members::spec::MemberError;
+use dynkv_client::net::NameError;
 use dynkv_client::net::certs::CertsError;
-use dynkv_client::net::{IdentityError, NameError};
 use dynkv_client::proto::{BucketError, FailureCode};
 use dynkv_client::{ClusterFileError, ConnectError, Error, ParseContextError};
 use dynkv_import::ImportError;
 use dynkv_node::{ConvertError, RestoreError, StartError};
 use thiserror::Error;
 
-use crate::daemon::config::ConfigError;
+use crate::daemon::DaemonError;
 use crate::exit::Exit;
 use crate::value::ValueError;
 
@@ -36,13 +36,9 @@ pub(crate) enum CliError {
     #[error(transparent)]
     Certs(#[from] CertsError),
     #[error(transparent)]
-    Config(#[from] ConfigError),
-    #[error(transparent)]
     ClusterFile(ClusterFileError),
     #[error("the certificate in the cluster file {}: {source}", path.display())]
     ClusterCertificate { path: PathBuf, source: ClusterFileError },
-    #[error("the node's certificate {}: {source}", path.display())]
-    NodeCertificate { path: PathBuf, source: IdentityError },
     #[error(transparent)]
     Connect(#[from] ConnectError),
     #[error("{what}: {source}")]
@@ -74,6 +70,17 @@ impl From<AdminError> for CliError {
             AdminError::NotFound(text) => CliError::NotFound(text),
             AdminError::Request(what, source) => CliError::Request { what, source },
             other => CliError::Refused(other.to_string()),
+        }
+    }
+}
+
+impl From<DaemonError> for CliError {
+    fn from(error: DaemonError) -> CliError {
+        match error {
+            DaemonError::Admin(error) => error.into(),
+            DaemonError::Connect(error) => error.into(),
+            DaemonError::Start(_) | DaemonError::Refused(_) => CliError::Refused(error.to_string()),
+            _ => CliError::Usage(error.to_string()),
         }
     }
 }
@@ -110,10 +117,8 @@ impl CliError {
             | CliError::Member(_)
             | CliError::Name(_)
             | CliError::Certs(_)
-            | CliError::Config(_)
             | CliError::ClusterFile(_)
             | CliError::ClusterCertificate { .. }
-            | CliError::NodeCertificate { .. }
             | CliError::Usage(_)
             | CliError::Value(
                 ValueError::NamesFile { .. }

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use crate::error::CliError;
+use crate::daemon::DaemonError;
 
 /// A signal that follows another one within this time is the same one: `timeout`, `npm` and others
 /// pass on a signal that the terminal or they themselves have sent to the whole process group.
@@ -58,7 +58,7 @@ pub(crate) struct Stop {
 impl Stop {
     /// Takes over the signals: from now on they do not end the process.
     #[cfg(unix)]
-    pub(crate) fn listen() -> Result<Stop, CliError> {
+    pub(crate) fn listen() -> Result<Stop, DaemonError> {
         use tokio::signal::unix::SignalKind;
         let terminate = listen(SignalKind::terminate())?;
         let interrupt = listen(SignalKind::interrupt())?;
@@ -69,7 +69,7 @@ impl Stop {
 
     /// Takes over Ctrl-C: from now on it does not end the process.
     #[cfg(not(unix))]
-    pub(crate) fn listen() -> Result<Stop, CliError> {
+    pub(crate) fn listen() -> Result<Stop, DaemonError> {
         Ok(Stop { latest: None, other: None })
     }
 
@@ -139,7 +139,7 @@ pub(crate) struct Reload {
 
 impl Reload {
     /// Takes over SIGHUP: from now on it does not end the process.
-    pub(crate) fn listen() -> Result<Reload, CliError> {
+    pub(crate) fn listen() -> Result<Reload, DaemonError> {
         Ok(Reload {
             #[cfg(unix)]
             hangup: listen(tokio::signal::unix::SignalKind::hangup())?,
@@ -193,7 +193,9 @@ fn hash(paths: &[PathBuf]) -> u64 {
 }
 
 #[cfg(unix)]
-fn listen(kind: tokio::signal::unix::SignalKind) -> Result<tokio::signal::unix::Signal, CliError> {
+fn listen(
+    kind: tokio::signal::unix::SignalKind,
+) -> Result<tokio::signal::unix::Signal, DaemonError> {
     tokio::signal::unix::signal(kind)
-        .map_err(|e| CliError::Refused(format!("cannot listen for signals: {e}")))
+        .map_err(|e| DaemonError::Refused(format!("cannot listen for signals: {e}")))
 }

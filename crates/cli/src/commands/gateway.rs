@@ -7,13 +7,13 @@ use serde_json::json;
 
 use crate::connection::{Connection, block_on};
 use crate::daemon::config::parse_listen;
-use crate::daemon::environment::with_variable;
 use crate::daemon::http::{Http, HttpsFiles, Listen, Upstream};
-use crate::daemon::logging::LogOptions;
 use crate::daemon::reload::LOG_TARGET;
+use crate::environment::with_variable;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output;
+use crate::serving::{HttpsArguments, LogOptions};
 use crate::signals::{Reload, Stop};
 
 /// Answer HTTP requests without being a node
@@ -28,7 +28,7 @@ pub(crate) struct Gateway {
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
     http: SocketAddr,
     #[command(flatten)]
-    files: HttpsFiles,
+    files: HttpsArguments,
     /// Print events as lines of JSON
     #[arg(long)]
     json: bool,
@@ -41,6 +41,7 @@ pub(crate) struct Gateway {
 impl Gateway {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         let Gateway { http, files, json, connection, .. } = self;
+        let files = HttpsFiles::from(files);
         let file = connection.file()?;
         let cluster = file.cluster.clone();
         block_on(async {
@@ -75,8 +76,8 @@ impl Gateway {
                     )),
                 }
                 reload.watch(paths());
-                match connection.file().and_then(|file| http.reload(&files, &Upstream::File(file)))
-                {
+                let renew = |file| Ok(http.reload(&files, &Upstream::File(file))?);
+                match connection.file().and_then(renew) {
                     Ok(()) => tracing::info!(target: LOG_TARGET, "the files were read again"),
                     Err(error) => {
                         tracing::error!(target: LOG_TARGET,

@@ -14,17 +14,27 @@ use crate::commands::migrate::Migrate;
 use crate::commands::removable::Removable;
 use crate::connection::block_on;
 use crate::cores::{Cores, address_of, host_of, port_of};
+use crate::daemon::DaemonError;
 use crate::daemon::config::{Engine, TEMPLATE, parse_listen};
-use crate::daemon::environment::with_variable;
 use crate::daemon::hosting::folders::{check_others, folder_of};
-use crate::daemon::hosting::{Host, HostedNode, Https};
+use crate::daemon::hosting::{Host, HostedNode, Https, Outcome};
 use crate::daemon::http::HttpsFiles;
-use crate::daemon::logging::LogOptions;
 use crate::daemon::reload::{NodeFiles, missing};
+use crate::environment::with_variable;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::typed::place_parser;
+use crate::serving::{HttpsArguments, LogOptions};
+use crate::typed::{choice, place_parser};
 use crate::{output, text};
+
+const ENGINES: &[(Engine, &str, &str)] = &[
+    (Engine::Disk, "disk", "In the data directory"),
+    (
+        Engine::Memory,
+        "memory",
+        "In half of the node's memory. A restart loses all of it, like a lost disk",
+    ),
+];
 
 /// Run one node of a cluster
 #[derive(Debug, Args)]
@@ -93,7 +103,7 @@ struct Config {}
 #[command(mut_args = with_variable)]
 struct Start {
     #[command(flatten)]
-    files: NodeFiles,
+    files: FileArguments,
     /// The processor cores for the process: it starts only if its certificate file has one node for
     /// every two cores
     #[arg(long, value_name = "C")]
@@ -102,7 +112,7 @@ struct Start {
     #[arg(long, value_name = "DIR", value_parser = place_parser())]
     data_dir: Option<PathBuf>,
     /// Where the node keeps its data [default: disk]
-    #[arg(long)]
+    #[arg(long, value_parser = choice(ENGINES))]
     engine: Option<Engine>,
     /// The address to listen on (UDP); port 0 takes any free one
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
@@ -119,7 +129,7 @@ struct Start {
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
     http: Option<SocketAddr>,
     #[command(flatten)]
-    https: HttpsFiles,
+    https: HttpsArguments,
     /// Join the cluster if the node is not a member yet; to add several nodes at once, use `dyn
     /// cluster plan --join` instead
     #[arg(long, num_args = 0, default_missing_value = "true", hide_possible_values = true,
@@ -158,6 +168,33 @@ struct Start {
     log: LogOptions,
 }
 
+/// The options with the files of a node. Each takes precedence over the configuration file.
+#[derive(Clone, Debug, Args)]
+struct FileArguments {
+    /// The configuration file; `dyn node config` prints one
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The certificate of the cluster's CA
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// The node's certificate, which holds its id and the name of its cluster
+    #[arg(long, value_name = "FILE")]
+    certificate: Option<PathBuf>,
+    /// The private key of the certificate
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// What to log, for example `debug` or `dynkv_node=debug`. The variable DYN_LOG overrides the
+    /// configuration file, but not this option [default: DYN_LOG, or else info]
+    #[arg(long, value_name = "FILTER")]
+    log: Option<String>,
+}
+
+impl From<FileArguments> for NodeFiles {
+    fn from(FileArguments { config, ca, certificate, key, log }: FileArguments) -> NodeFiles {
+        NodeFiles { config, ca, certificate, key, log }
+    }
+}
+
 impl Node {
     pub(crate) fn log_options(&self) -> LogOptions {
         match &self.command {
@@ -187,24 +224,28 @@ impl Start {
                 "each node has {share}, but may use {least}: give the process more memory"
             );
         }
-        let files = self.files.clone();
+        let files = self.files.clone().into();
         let json = self.json;
         let read = Box::new(move || self.clone().resolve());
-        Host::new(files, read, json, https).run(nodes)
+        Ok(match Host::new(files, read, json, https).run(nodes)? {
+            Outcome::Stopped => Exit::Ok,
+            Outcome::Removed => Exit::Refused,
+            Outcome::Interrupted => Exit::Interrupted,
+        })
     }
 
     /// Merges the options with the configuration file.
-    fn resolve(self) -> Result<(Vec<HostedNode>, Option<Https>), CliError> {
-        let (file, identities) = self.files.read()?;
+    fn resolve(self) -> Result<(Vec<HostedNode>, Option<Https>), DaemonError> {
+        let (file, identities) = NodeFiles::from(self.files).read()?;
         let ids = identities.iter().map(|identity| {
             let name = identity.name();
             name.node_id().copied().ok_or_else(|| StartError::NotANode { name: name.to_string() })
         });
         let ids = ids.collect::<Result<Vec<NodeId>, _>>()?;
         check_cores(self.cores.or(file.cores), &ids)?;
-        let (http, files) = (self.http.or(file.http), self.https.or(&file));
+        let (http, files) = (self.http.or(file.http), HttpsFiles::from(self.https).or(&file));
         if files.redis.is_some() && http.is_none() {
-            return Err(CliError::Usage(
+            return Err(DaemonError::Usage(
                 "the Redis port is a part of the HTTP gateway: add --http IP:PORT, or the setting `http`".into(),
             ));
         }
@@ -217,7 +258,7 @@ impl Start {
             (Engine::Disk, None) => return Err(missing("a folder for its data", "data-dir")),
             (Engine::Memory, Some(_)) => {
                 let text = "the memory engine uses no data directory: remove one of both settings";
-                return Err(CliError::Usage(text.into()));
+                return Err(DaemonError::Usage(text.into()));
             }
             (_, data_dir) => data_dir.unwrap_or_default(),
         };
@@ -228,7 +269,7 @@ impl Start {
         let has_place = self.zone.is_some() || self.host.is_some() || self.weight.is_some();
         if has_place && self.join.is_none() && !file.join {
             let text = "--zone, --host and --weight apply only when the node joins: add --join";
-            return Err(CliError::Usage(text.into()));
+            return Err(DaemonError::Usage(text.into()));
         }
         let zone = self.zone.or(file.zone).unwrap_or_default();
         let host = self.host.or(file.host);
@@ -276,9 +317,9 @@ impl Start {
 }
 
 /// Checks that the nodes `ids` are enough for `cores`.
-fn check_cores(cores: Option<Cores>, ids: &[NodeId]) -> Result<(), CliError> {
+fn check_cores(cores: Option<Cores>, ids: &[NodeId]) -> Result<(), DaemonError> {
     let Some(cores) = cores.filter(|cores| cores.nodes() > ids.len()) else { return Ok(()) };
-    Err(CliError::Usage(format!(
+    Err(DaemonError::Usage(format!(
         "{0} cores are for {1} nodes, but the certificate file has only {2}: issue it again with `dyn cert node ID --cores {0} --ca CA --out DIR --force`, or lower `cores`",
         cores.0,
         cores.nodes(),
@@ -296,7 +337,7 @@ fn default_host<'a>(ids: &'a [NodeId], address: &'a str) -> &'a str {
 }
 
 /// Turns the settings of a process into those of the node number `index` of its `count` nodes.
-fn divide(config: &mut NodeConfig, index: usize, count: u64) -> Result<(), CliError> {
+fn divide(config: &mut NodeConfig, index: usize, count: u64) -> Result<(), DaemonError> {
     if config.listen.port() != 0 {
         config.listen.set_port(port_of(config.listen.port(), index)?);
     }

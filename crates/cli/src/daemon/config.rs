@@ -1,25 +1,24 @@
 //! The configuration file of a node.
 
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use dynkv_admin::text;
 use dynkv_admin::text::parse_size;
 use dynkv_client::ClusterFile;
 use dynkv_client::ring::Member;
 use dynkv_node::MEMORY_BYTES_MIN;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
-use thiserror::Error;
 
 use crate::cores::Cores;
-use crate::text;
+use crate::daemon::DaemonError;
 
 /// The commented file that `dyn node config` prints.
 pub(crate) const TEMPLATE: &str = include_str!("node.toml");
 
 /// Where a node keeps its data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Engine {
     /// In the data directory
@@ -35,7 +34,7 @@ pub(crate) enum Engine {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NodeFile {
-    #[serde(default, deserialize_with = "crate::typed::place")]
+    #[serde(default, deserialize_with = "deserialize_place")]
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) engine: Option<Engine>,
     #[serde(default, deserialize_with = "deserialize_listen")]
@@ -70,11 +69,11 @@ pub(crate) struct NodeFile {
     pub(crate) host: Option<String>,
     #[serde(default, deserialize_with = "deserialize_weight")]
     pub(crate) weight: Option<u32>,
-    #[serde(default, deserialize_with = "crate::typed::size")]
+    #[serde(default, deserialize_with = "deserialize_size")]
     pub(crate) hint_bytes_max: Option<u64>,
     #[serde(default, deserialize_with = "deserialize_memory")]
     pub(crate) memory_bytes: Option<u64>,
-    #[serde(default, deserialize_with = "crate::typed::size")]
+    #[serde(default, deserialize_with = "deserialize_size")]
     pub(crate) cache_bytes: Option<u64>,
     #[serde(default, deserialize_with = "deserialize_percent")]
     pub(crate) background_share: Option<u8>,
@@ -82,31 +81,20 @@ pub(crate) struct NodeFile {
     pub(crate) log: Option<String>,
 }
 
-/// Why a configuration file cannot be used.
-#[derive(Debug, Error)]
-pub(crate) enum ConfigError {
-    #[error("cannot read the configuration file {} ({source}): give the path of node.toml, which `dyn cluster init` writes into the folder of each host. `dyn node config` prints a template", path.display())]
-    Read { path: PathBuf, source: io::Error },
-    #[error("the configuration file {}, line {line}: {reason}: compare it with the output of `dyn node config`", path.display())]
-    Invalid { path: PathBuf, line: usize, reason: String },
-    #[error("{} is the cluster file of a client, and no configuration of a node: give the path of node.toml", path.display())]
-    OfClient { path: PathBuf },
-}
-
 impl NodeFile {
     /// Reads the file at `path`. Relative paths in it start at its folder.
-    pub(crate) fn load(path: &Path) -> Result<NodeFile, ConfigError> {
-        let text = dynkv_client::text_file::read(path)
-            .map_err(|source| ConfigError::Read { path: path.into(), source })?;
-        let mut file = match NodeFile::parse(&text) {
-            Ok(file) => file,
-            Err(_) if text.parse::<ClusterFile>().is_ok() => {
-                return Err(ConfigError::OfClient { path: path.into() });
-            }
-            Err((line, reason)) => {
-                return Err(ConfigError::Invalid { path: path.into(), line, reason });
-            }
-        };
+    pub(crate) fn load(path: &Path) -> Result<NodeFile, DaemonError> {
+        let shown = path.display();
+        let text = dynkv_client::text_file::read(path).map_err(|source| DaemonError::Usage(format!(
+            "cannot read the configuration file {shown} ({source}): give the path of node.toml, which `dyn cluster init` writes into the folder of each host. `dyn node config` prints a template"
+        )))?;
+        let mut file = NodeFile::parse(&text).map_err(|(line, reason)| {
+            DaemonError::Usage(if text.parse::<ClusterFile>().is_ok() {
+                format!("{shown} is the cluster file of a client, and no configuration of a node: give the path of node.toml")
+            } else {
+                format!("the configuration file {shown}, line {line}: {reason}: compare it with the output of `dyn node config`")
+            })
+        })?;
         let folder = path.parent().unwrap_or(Path::new(""));
         let paths = [
             &mut file.data_dir,
@@ -172,13 +160,40 @@ fn deserialize_percent<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opt
     }
 }
 
+/// Reads a size in a file: a number, or text with a unit.
+fn deserialize_size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    let text = match toml::Value::deserialize(deserializer)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    };
+    parse_size(&text).map(Some).map_err(D::Error::custom)
+}
+
+/// Refuses a path at which files would be created where no user expects them.
+pub(crate) fn check_place(path: PathBuf) -> Result<PathBuf, &'static str> {
+    match path.to_string_lossy() {
+        text if text.trim().is_empty() => Err("the path is empty: name a folder, or write \".\""),
+        text if text.starts_with('~') => Err(
+            "only a shell knows ~ as the home folder: write the full path, or ./~ for a folder with this name",
+        ),
+        _ => Ok(()),
+    }
+    .map(|()| path)
+}
+
+fn deserialize_place<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<PathBuf>, D::Error> {
+    check_place(PathBuf::deserialize(deserializer)?).map(Some).map_err(D::Error::custom)
+}
+
 /// Reads the size of `--memory-bytes`.
 pub(crate) fn parse_memory(text: &str) -> Result<u64, String> {
     check_memory(parse_size(text)?)
 }
 
 fn deserialize_memory<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    crate::typed::size(deserializer)?.map(check_memory).transpose().map_err(D::Error::custom)
+    deserialize_size(deserializer)?.map(check_memory).transpose().map_err(D::Error::custom)
 }
 
 fn check_memory(bytes: u64) -> Result<u64, String> {
@@ -300,7 +315,8 @@ mod tests {
     fn errors_name_file_and_line() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("node.toml");
-        assert!(matches!(NodeFile::load(&path), Err(ConfigError::Read { .. })));
+        let error = || NodeFile::load(&path).unwrap_err().to_string();
+        assert!(error().starts_with("cannot read"), "{}", error());
         for (text, wrong_line) in [
             ("\nport = 1", 2),
             ("listen = \"localhost:7401\"", 1),
@@ -314,10 +330,7 @@ mod tests {
             ("\nbackground_share = 101", 2),
         ] {
             fs::write(&path, text).unwrap();
-            match NodeFile::load(&path) {
-                Err(ConfigError::Invalid { line, .. }) => assert_eq!(line, wrong_line, "{text:?}"),
-                other => panic!("{text:?}: {other:?}"),
-            }
+            assert!(error().contains(&format!("node.toml, line {wrong_line}:")), "{}", error());
         }
     }
 }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use dynkv_client::net::{Endpoint, Identity, https};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterFile, Options};
@@ -17,9 +16,9 @@ use dynkv_redis::Redis;
 use tokio::runtime;
 use tokio::sync::oneshot;
 
-use crate::daemon::config::{NodeFile, parse_cors_origin, parse_listen};
-use crate::error::CliError;
-use crate::files;
+use crate::daemon::DaemonError;
+use crate::daemon::config::NodeFile;
+use crate::daemon::files;
 
 /// The port of the gateway of `dyn dev`.
 const DEV_PORT: u16 = 7480;
@@ -38,45 +37,22 @@ const DEV_PORTS: u16 = 100;
 const THREADS_DEFAULT_MAX: usize = 16;
 
 /// The options of a gateway with TLS.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HttpsFiles {
-    /// A certificate for HTTPS, with its chain [default: the certificate with which this process
-    /// connects to the cluster]
-    #[arg(long, value_name = "FILE", requires = "http_key")]
+    /// The certificate for HTTPS, instead of that with which the process reaches the cluster.
     pub(crate) http_certificate: Option<PathBuf>,
-    /// The private key of the certificate for HTTPS
-    #[arg(long, value_name = "FILE", requires = "http_certificate")]
+    /// The private key of that certificate.
     pub(crate) http_key: Option<PathBuf>,
-    /// Let the pages of this origin, such as https://shop.example.com, call HTTP from a browser
-    /// with a token (CORS); may be repeated
-    #[arg(long, value_name = "ORIGIN", value_parser = parse_cors_origin)]
-    #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
-    cors_origin: Vec<String>,
-    /// The threads that answer HTTP requests, 1 to 255 [default: half the number of cores or half
-    /// the number of nodes in this process, whichever is greater; at most 16]
-    #[arg(long, value_name = "N", value_parser = parse_threads)]
-    http_threads: Option<NonZeroU8>,
-    /// The HTTP connections that are served at once, 1 to 65535, and at most a quarter of the limit
-    /// of open files. At the limit, a new connection replaces the one that is idle for longest
-    /// [default: 1024]
-    #[arg(long, value_name = "N", value_parser = parse_connections)]
-    http_connections_max: Option<NonZeroU16>,
-    /// Answer Redis clients at this address, too, for sessions and caches. Needs --http, whose TLS,
-    /// tokens, threads and limits it shares
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
+    /// The origins whose pages may call HTTP from a browser.
+    pub(crate) cors_origin: Vec<String>,
+    /// The threads that answer requests.
+    pub(crate) http_threads: Option<NonZeroU8>,
+    /// The connections that are served at once.
+    pub(crate) http_connections_max: Option<NonZeroU16>,
+    /// The address for Redis clients.
     pub(crate) redis: Option<SocketAddr>,
-    /// Let the commands of one Redis connection overlap if they name different keys. Writes to
-    /// different keys may then take effect in another order
-    #[arg(long)]
-    redis_overlap: bool,
-}
-
-fn parse_connections(text: &str) -> Result<NonZeroU16, &'static str> {
-    text.parse().map_err(|_| "write a number from 1 to 65535")
-}
-
-fn parse_threads(text: &str) -> Result<NonZeroU8, &'static str> {
-    text.parse().map_err(|_| "write a number from 1 to 255")
+    /// Whether the commands of one Redis connection may overlap.
+    pub(crate) redis_overlap: bool,
 }
 
 impl HttpsFiles {
@@ -107,7 +83,7 @@ impl HttpsFiles {
     fn read(
         &self,
         upstream: &Upstream,
-    ) -> Result<(Arc<https::ServerConfig>, https::TokenVerifier), CliError> {
+    ) -> Result<(Arc<https::ServerConfig>, https::TokenVerifier), DaemonError> {
         let own = match (&self.http_certificate, &self.http_key) {
             (Some(cert), Some(key)) => {
                 Some((cert, files::read_text(cert)?, files::read_text(key)?))
@@ -116,7 +92,7 @@ impl HttpsFiles {
         };
         let pem = own.as_ref().map(|(_, cert, key)| (&cert[..], &key[..]));
         let path = own.as_ref().map_or(Path::new(""), |(path, ..)| path.as_path());
-        let unusable = |source| CliError::NodeCertificate { path: path.to_owned(), source };
+        let unusable = |source| DaemonError::NodeCertificate(path.to_owned(), source);
         let identity = upstream.identity()?;
         let tls = https::server_config(&identity, pem).map_err(unusable)?;
         let tokens = https::TokenVerifier::new(&identity).map_err(unusable)?;
@@ -125,31 +101,19 @@ impl HttpsFiles {
 }
 
 /// The options of the gateway of `dyn dev`.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug)]
 pub(crate) struct DevHttp {
-    /// The port for HTTP and the console [default: 7480, or the next free one]
-    #[arg(long, value_name = "PORT")]
-    http_port: Option<u16>,
-    /// Answer Redis clients at this address of this machine, such as 127.0.0.1:6379, without TLS or
-    /// a password
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_dev_redis)]
-    redis: Option<SocketAddr>,
-    /// Let the commands of one Redis connection overlap if they name different keys. Writes to
-    /// different keys may then take effect in another order
-    #[arg(long)]
-    redis_overlap: bool,
-    /// The address of a proxy in front of the console, such as http://dev.test:8080; may be
-    /// repeated. All its clients and pages may read and change everything
-    #[arg(long, value_name = "ORIGIN", value_parser = parse_origin)]
-    #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
-    allow_origin: Vec<String>,
-    /// Let the pages of this origin, such as http://localhost:3000, call HTTP from a browser
-    /// (CORS); may be repeated. They may read and change everything
-    #[arg(long, value_name = "ORIGIN", value_parser = parse_cors_origin)]
-    #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
-    cors_origin: Vec<String>,
+    /// The port for HTTP, instead of the first free one from 7480 on.
+    pub(crate) http_port: Option<u16>,
+    /// The address for Redis clients.
+    pub(crate) redis: Option<SocketAddr>,
+    /// Whether the commands of one Redis connection may overlap.
+    pub(crate) redis_overlap: bool,
+    /// The addresses of proxies in front of the console.
+    pub(crate) allow_origin: Vec<String>,
+    /// The origins whose pages may call HTTP from a browser.
+    pub(crate) cors_origin: Vec<String>,
     /// Whether the ports refuse the other users of this machine.
-    #[arg(skip)]
     pub(crate) is_private: bool,
 }
 
@@ -159,20 +123,6 @@ impl DevHttp {
         let next = |port: u16| if port == 0 { 0 } else { port.wrapping_add(1) };
         let redis = self.redis.map(|it| SocketAddr::new(it.ip(), next(it.port())));
         DevHttp { http_port: self.http_port.map(next), redis, ..self }
-    }
-}
-
-fn parse_dev_redis(text: &str) -> Result<SocketAddr, &'static str> {
-    let address = text.parse().ok().filter(|it: &SocketAddr| it.ip().is_loopback());
-    address
-        .ok_or("write 127.0.0.1:PORT. The port needs no password, so it is for this machine only")
-}
-
-fn parse_origin(text: &str) -> Result<String, &'static str> {
-    let origin = text.trim_end_matches('/');
-    match origin.split_once("://") {
-        Some(("http" | "https", host)) if !host.contains(['/', '*', ' ']) => Ok(origin.into()),
-        _ => Err("write http://HOST[:PORT] or https://HOST[:PORT], without a path"),
     }
 }
 
@@ -186,7 +136,7 @@ pub(crate) enum Upstream {
 }
 
 impl Upstream {
-    async fn connect(&self) -> Result<Client, CliError> {
+    async fn connect(&self) -> Result<Client, DaemonError> {
         let mut options = Options::default();
         options.net.connect_timeout_ms = CONNECT_TIMEOUT_MS;
         match self {
@@ -214,9 +164,9 @@ impl Upstream {
         }
     }
 
-    fn identity(&self) -> Result<Identity, CliError> {
+    fn identity(&self) -> Result<Identity, DaemonError> {
         match self {
-            Upstream::File(file) => file.identity().map_err(CliError::ClusterFile),
+            Upstream::File(file) => file.identity().map_err(DaemonError::from),
             Upstream::Node { identity, .. } => Ok(identity.clone()),
         }
     }
@@ -240,7 +190,7 @@ impl Listen {
         cores.max(nodes).div_ceil(2).min(THREADS_DEFAULT_MAX)
     }
 
-    async fn bind_redis(&self, listener: &mut Listener) -> Result<Option<SocketAddr>, CliError> {
+    async fn bind_redis(&self, listener: &mut Listener) -> Result<Option<SocketAddr>, DaemonError> {
         let (Listen::Dev(_, DevHttp { redis, redis_overlap, .. })
         | Listen::Https(_, HttpsFiles { redis, redis_overlap, .. })) = self;
         if *redis_overlap && redis.is_none() {
@@ -251,7 +201,7 @@ impl Listen {
         bound.map(Some).map_err(not_bound("Redis clients", address, "--redis"))
     }
 
-    async fn bind(&self, upstream: &Upstream) -> Result<Listener, CliError> {
+    async fn bind(&self, upstream: &Upstream) -> Result<Listener, DaemonError> {
         match self {
             Listen::Dev(_, DevHttp { http_port, allow_origin, is_private, .. }) => {
                 // Port 0 takes any free one.
@@ -269,7 +219,7 @@ impl Listen {
                         Err(error) => return Err(not_bound("HTTP", address, "--http-port")(error)),
                     }
                 }
-                Err(CliError::Refused("no port is free for HTTP: stop other programs".into()))
+                Err(DaemonError::Refused("no port is free for HTTP: stop other programs".into()))
             }
             Listen::Https(address, files) => {
                 let (tls, tokens) = files.read(upstream)?;
@@ -284,9 +234,13 @@ impl Listen {
     }
 }
 
-fn not_bound(what: &str, address: SocketAddr, option: &str) -> impl FnOnce(io::Error) -> CliError {
+fn not_bound(
+    what: &str,
+    address: SocketAddr,
+    option: &str,
+) -> impl FnOnce(io::Error) -> DaemonError {
     move |error| {
-        CliError::Refused(format!(
+        DaemonError::Refused(format!(
             "cannot listen for {what} on {address} ({error}): choose another address with {option}"
         ))
     }
@@ -308,9 +262,9 @@ impl Http {
         listen: Listen,
         upstream: Upstream,
         nodes: Vec<NodeId>,
-    ) -> Result<Http, CliError> {
+    ) -> Result<Http, DaemonError> {
         let failed = |error: io::Error| {
-            CliError::Refused(format!(
+            DaemonError::Refused(format!(
                 "cannot start a thread for HTTP ({error}): raise the limit on processes"
             ))
         };
@@ -325,7 +279,7 @@ impl Http {
                     listen.bind(&upstream).await?.threads(listen.threads(nodes.len()));
                 let address = listener.local_addr().map_err(failed)?;
                 let addresses = (address, listen.bind_redis(&mut listener).await?);
-                Ok::<_, CliError>((listener, addresses, upstream.connect().await?))
+                Ok::<_, DaemonError>((listener, addresses, upstream.connect().await?))
             };
             match bound.await {
                 Err(error) => drop(ready.send(Err(error))),
@@ -361,7 +315,7 @@ impl Http {
                 let ((address, redis), gateway, certificates) = started?;
                 Ok(Http { address, redis, gateway, certificates, stop, stopped })
             }
-            Err(_) => Err(CliError::Refused(
+            Err(_) => Err(DaemonError::Refused(
                 "the HTTP gateway has stopped unexpectedly: see the log above".into(),
             )),
         }
@@ -369,14 +323,18 @@ impl Http {
 
     /// Takes over renewed certificates without closing the port or a connection. If `files` cannot
     /// be used, HTTPS stays as it is.
-    pub(crate) fn reload(&self, files: &HttpsFiles, upstream: &Upstream) -> Result<(), CliError> {
+    pub(crate) fn reload(
+        &self,
+        files: &HttpsFiles,
+        upstream: &Upstream,
+    ) -> Result<(), DaemonError> {
         // First: the old certificate may be about to be revoked, whatever is wrong with `files`.
         let client = self.gateway.client();
         match upstream {
-            Upstream::File(file) => client.renew(file).map_err(CliError::ClusterFile)?,
+            Upstream::File(file) => client.renew(file)?,
             Upstream::Node { identity, .. } => {
                 let replaced = client.set_identity(identity.clone());
-                replaced.map_err(|error| CliError::Refused(error.to_string()))?;
+                replaced.map_err(|error| DaemonError::Refused(error.to_string()))?;
             }
         }
         let (tls, tokens) = files.read(upstream)?;

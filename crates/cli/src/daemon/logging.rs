@@ -3,16 +3,15 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use clap::{Args, ValueEnum};
 use tracing_subscriber::filter::{FilterExt, LevelFilter, ParseError, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::{Format, JsonFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
+use crate::daemon::DaemonError;
 use crate::daemon::log_repeats::{LimitRepeats, Repeats, WithRepeats};
-use crate::error::CliError;
-use crate::output;
+use crate::daemon::messages;
 
 /// The environment variable that holds the filter.
 const VARIABLE: &str = "DYN_LOG";
@@ -20,15 +19,8 @@ const VARIABLE: &str = "DYN_LOG";
 /// The filter of the running log.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
-/// The option of commands that run for long.
-#[derive(Clone, Copy, Debug, Default, Args)]
-pub(crate) struct LogOptions {
-    /// How log lines are written to stderr
-    #[arg(long, value_name = "FORMAT", default_value = "text")]
-    pub(crate) log_format: LogFormat,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+/// How log lines and messages are written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LogFormat {
     /// For people
     #[default]
@@ -38,14 +30,14 @@ pub(crate) enum LogFormat {
 }
 
 /// Sends logs to stderr, filtered by `DYN_LOG`, or by `default` if that is unset.
-pub(crate) fn start(default: &str, format: LogFormat) -> Result<(), CliError> {
+pub(crate) fn start(default: &str, format: LogFormat) -> Result<(), DaemonError> {
     let filter = match variable() {
         Some(wanted) => parse(VARIABLE, &wanted)?,
         None => parse("the default", default)?,
     };
     let (filter, handle) = reload::Layer::new(filter);
     let repeats = Arc::<Repeats>::default();
-    let lines = lines(format, repeats.clone(), io::stderr, output::colours());
+    let lines = lines(format, repeats.clone(), io::stderr, messages::colours());
     let lines = lines.with_filter(filter.and(LimitRepeats(repeats)));
     // Not an `Option` of a layer: with `None`, all spans of all libraries would be kept for it.
     let layers: Vec<Box<dyn Layer<Registry> + Send + Sync>> = vec![Box::new(lines)];
@@ -59,7 +51,7 @@ pub(crate) fn start(default: &str, format: LogFormat) -> Result<(), CliError> {
     };
     let subscriber = tracing_subscriber::registry().with(layers);
     if format == LogFormat::Json {
-        output::write_messages_as_json();
+        messages::write_messages_as_json();
     }
     // Fails only if a subscriber is set already. That one stays.
     if tracing::subscriber::set_global_default(subscriber).is_ok() {
@@ -119,9 +111,9 @@ pub(crate) fn variable() -> Option<String> {
 }
 
 /// Reads a filter. `source` names it in errors.
-pub(crate) fn parse(source: &str, filter: &str) -> Result<Targets, CliError> {
+pub(crate) fn parse(source: &str, filter: &str) -> Result<Targets, DaemonError> {
     let invalid = |reason: String| {
-        CliError::Usage(format!(
+        DaemonError::Usage(format!(
             "{source} is not a valid filter ({reason}): use error, warn, info, debug or trace, or for example dynkv_node=debug"
         ))
     };

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
-use clap::Args;
+use dynkv_admin::text;
 use dynkv_client::net::Identity;
 use dynkv_node::Node;
 
-use crate::daemon::config::{ConfigError, NodeFile};
+use crate::daemon::DaemonError;
+use crate::daemon::config::NodeFile;
+use crate::daemon::files;
 use crate::daemon::http::HttpsFiles;
 use crate::daemon::logging;
-use crate::error::CliError;
-use crate::{files, text};
 
 /// The target of log lines about reloads. None of them is left out as a repetition.
 pub(crate) const LOG_TARGET: &str = module_path!();
@@ -20,35 +20,29 @@ pub(crate) const LOG_TARGET: &str = module_path!();
 const FILTER: &str = "info";
 
 /// The options with the files of a node. Each takes precedence over the configuration file.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug)]
 pub(crate) struct NodeFiles {
-    /// The configuration file; `dyn node config` prints one
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// The certificate of the cluster's CA
-    #[arg(long, value_name = "FILE")]
-    ca: Option<PathBuf>,
-    /// The node's certificate, which holds its id and the name of its cluster
-    #[arg(long, value_name = "FILE")]
-    certificate: Option<PathBuf>,
-    /// The private key of the certificate
-    #[arg(long, value_name = "FILE")]
-    key: Option<PathBuf>,
-    /// What to log, for example `debug` or `dynkv_node=debug`. The variable DYN_LOG overrides the
-    /// configuration file, but not this option [default: DYN_LOG, or else info]
-    #[arg(long, value_name = "FILTER")]
-    log: Option<String>,
+    /// The configuration file.
+    pub(crate) config: Option<PathBuf>,
+    /// The certificate of the cluster's CA.
+    pub(crate) ca: Option<PathBuf>,
+    /// The certificates of the nodes.
+    pub(crate) certificate: Option<PathBuf>,
+    /// Their private keys.
+    pub(crate) key: Option<PathBuf>,
+    /// The log filter, which also takes precedence over `DYN_LOG`.
+    pub(crate) log: Option<String>,
 }
 
 impl NodeFiles {
     /// Reads the configuration file, if there is one.
-    pub(crate) fn settings(&self) -> Result<NodeFile, ConfigError> {
+    pub(crate) fn settings(&self) -> Result<NodeFile, DaemonError> {
         self.config.as_deref().map_or(Ok(NodeFile::default()), NodeFile::load)
     }
 
     /// Reads the configuration file and the certificates, and sets what is logged. There is a
     /// certificate for each node of the process.
-    pub(crate) fn read(&self) -> Result<(NodeFile, Vec<Identity>), CliError> {
+    pub(crate) fn read(&self) -> Result<(NodeFile, Vec<Identity>), DaemonError> {
         let file = self.settings()?;
         let path = |option: &Option<PathBuf>, setting: &Option<PathBuf>, what: &str, flag: &str| {
             option.clone().or_else(|| setting.clone()).ok_or_else(|| missing(what, flag))
@@ -60,7 +54,7 @@ impl NodeFiles {
         let [ca_pem, cert_pem, key_pem] =
             [&ca, &certificate, &key].map(|path| files::read_text(path));
         let identities = Identity::all_from_pem(&ca_pem?, &cert_pem?, &key_pem?)
-            .map_err(|source| CliError::NodeCertificate { path: certificate, source })?;
+            .map_err(|source| DaemonError::NodeCertificate(certificate, source))?;
         let (source, filter) = match (&self.log, logging::variable(), &file.log) {
             (Some(option), ..) => ("--log", option.as_str()),
             // Set already, and it cannot change.
@@ -94,11 +88,11 @@ impl NodeFiles {
             let identity =
                 found.cloned().ok_or_else(|| missing("its certificate", "certificate"))?;
             let replaced = node.renew(identity.clone());
-            replaced.map(|()| identity).map_err(|error| CliError::Refused(error.to_string()))
+            replaced.map(|()| identity).map_err(|error| DaemonError::Refused(error.to_string()))
         });
         // Other errors are those of the settings, and a new certificate would not help.
         let has_failed =
-            matches!(read, Err(CliError::NodeCertificate { .. } | CliError::Refused(_)));
+            matches!(read, Err(DaemonError::NodeCertificate(..) | DaemonError::Refused(_)));
         node.set_renewal_failed(has_failed);
         match read {
             Ok(identity) => {
@@ -116,8 +110,8 @@ impl NodeFiles {
 }
 
 /// A setting that a node cannot do without.
-pub(crate) fn missing(what: &str, flag: &str) -> CliError {
-    CliError::Usage(format!(
+pub(crate) fn missing(what: &str, flag: &str) -> DaemonError {
+    DaemonError::Usage(format!(
         "the node needs {what}: give --{flag}, or a file with --config (`dyn node config` prints one)"
     ))
 }

@@ -18,7 +18,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::FilterFn;
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::error::CliError;
+use crate::daemon::DaemonError;
 
 /// The standard variables for the address of the collector. Without them, there are no traces.
 const VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"];
@@ -26,7 +26,7 @@ const VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP
 static PROVIDER: OnceLock<SdkTracerProvider> = OnceLock::new();
 
 /// Sends the spans of all parts of dynkv to the collector.
-pub(crate) fn layer<S>() -> Result<Option<impl Layer<S>>, CliError>
+pub(crate) fn layer<S>() -> Result<Option<impl Layer<S>>, DaemonError>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
@@ -34,7 +34,7 @@ where
         return Ok(None);
     }
     let failed = |error: String| {
-        CliError::Usage(format!("no traces can be sent ({error}): correct {}", VARIABLES[0]))
+        DaemonError::Usage(format!("no traces can be sent ({error}): correct {}", VARIABLES[0]))
     };
     // The exporter's connection needs a runtime for as long as the process runs.
     let runtime = runtime::Builder::new_current_thread().enable_all().build();

@@ -6,6 +6,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use dynkv_admin::{AdminError, text};
 use dynkv_client::net::certs::CertificateAuthority;
 use dynkv_client::proto::{Create, FirstMember};
 use dynkv_client::ring::{NodeId, PartitionCount};
@@ -21,8 +22,7 @@ use super::host::Host;
 use super::load::RunningLoad;
 use super::regions::Regions;
 use super::state::{Action, Cut, Load, Run, SharedState, Slow, State};
-use crate::error::CliError;
-use crate::text;
+use crate::daemon::DaemonError;
 
 /// The longest delay. Nodes give up connecting after two seconds.
 const SLOW_MS_MAX: u64 = 1000;
@@ -55,7 +55,7 @@ impl DevCluster {
         folder: Folder,
         port: Option<u16>,
         ended: mpsc::UnboundedSender<NodeId>,
-    ) -> Result<DevCluster, CliError> {
+    ) -> Result<DevCluster, DaemonError> {
         let ca = folder.authority()?;
         let shared = Arc::new(SharedState::new(folder.shown(), folder.regions.clone()));
         let nodes = Nodes {
@@ -71,7 +71,7 @@ impl DevCluster {
     }
 
     /// Starts all nodes, and founds the cluster at the first run. Returns when all of them serve.
-    pub(crate) async fn start(&self) -> Result<ClusterFile, CliError> {
+    pub(crate) async fn start(&self) -> Result<ClusterFile, DaemonError> {
         let mut nodes = self.nodes.lock().await;
         for node in nodes.folder.ids() {
             nodes.start_host(node).await?;
@@ -128,12 +128,12 @@ impl DevCluster {
     }
 
     /// Writes down where the gateway answers, so that `dyn dev` in another shell finds it.
-    pub(crate) async fn announce(&self, http: SocketAddr) -> Result<(), CliError> {
+    pub(crate) async fn announce(&self, http: SocketAddr) -> Result<(), DaemonError> {
         self.nodes.lock().await.folder.announce(http)
     }
 
     /// Does what the user wants. Returns when it is done; other nodes may notice it later.
-    pub(crate) async fn act(&self, action: Action) -> Result<State, CliError> {
+    pub(crate) async fn act(&self, action: Action) -> Result<State, DaemonError> {
         self.nodes.lock().await.act(action).await?;
         Ok(self.state())
     }
@@ -155,7 +155,7 @@ impl DevCluster {
 }
 
 impl Nodes {
-    async fn start_host(&mut self, node: NodeId) -> Result<(), CliError> {
+    async fn start_host(&mut self, node: NodeId) -> Result<(), DaemonError> {
         let state = self.shared.get();
         let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, self.port_of(node, &state)));
         let identity = self.folder.identity(&self.ca, node)?;
@@ -182,13 +182,13 @@ impl Nodes {
     }
 
     /// Writes the cluster file, with the addresses of all nodes.
-    fn save_cluster_file(&self) -> Result<ClusterFile, CliError> {
+    fn save_cluster_file(&self) -> Result<ClusterFile, DaemonError> {
         let nodes = self.shared.get().nodes;
         let addresses = nodes.iter().map(|node| node.address.to_string()).collect();
         self.folder.save_cluster_file(&self.ca, addresses)
     }
 
-    async fn act(&mut self, action: Action) -> Result<(), CliError> {
+    async fn act(&mut self, action: Action) -> Result<(), DaemonError> {
         match action {
             Action::Stop { node, graceful } => {
                 let host = self.take_host(node)?;
@@ -260,13 +260,13 @@ impl Nodes {
     }
 
     /// Starts a node of a cluster that has a cluster file.
-    async fn start_again(&mut self, node: NodeId) -> Result<(), CliError> {
+    async fn start_again(&mut self, node: NodeId) -> Result<(), DaemonError> {
         self.start_host(node).await?;
         self.save_cluster_file().map(drop)
     }
 
     /// Replaces the disk of a node by an empty one.
-    async fn wipe(&mut self, node: NodeId) -> Result<(), CliError> {
+    async fn wipe(&mut self, node: NodeId) -> Result<(), DaemonError> {
         let run = self.check_known(node)?;
         if self.shared.get().running().all(|other| other == node) {
             return Err(refused(format!(
@@ -280,14 +280,14 @@ impl Nodes {
         let data_dir = self.folder.data_dir(node);
         match fs::remove_dir_all(&data_dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(CliError::file("delete", data_dir)(error));
+                return Err(AdminError::file("delete", data_dir)(error).into());
             }
             _ => {}
         }
         self.start_again(node).await
     }
 
-    async fn set_load(&mut self, per_second: u32) -> Result<(), CliError> {
+    async fn set_load(&mut self, per_second: u32) -> Result<(), DaemonError> {
         if per_second > LOAD_MAX {
             return Err(refused(format!(
                 "{per_second} requests a second are more than a gentle load: use at most {LOAD_MAX}, or `dyn bench`"
@@ -304,22 +304,22 @@ impl Nodes {
     }
 
     /// The nodes of a region, or else the node with this name.
-    fn nodes_of(&self, name: NodeId) -> Result<Vec<NodeId>, CliError> {
+    fn nodes_of(&self, name: NodeId) -> Result<Vec<NodeId>, DaemonError> {
         let mut nodes = self.folder.ids();
         nodes.retain(|node| self.shared.regions.of(*node) == Some(name));
         if nodes.is_empty() { self.check_known(name).map(|_| vec![name]) } else { Ok(nodes) }
     }
 
-    fn check_known(&self, node: NodeId) -> Result<Run, CliError> {
+    fn check_known(&self, node: NodeId) -> Result<Run, DaemonError> {
         let state = self.shared.get();
         let known = state.node(node).map(|known| known.state);
         known.ok_or_else(|| {
             let nodes = text::join(state.nodes.iter().map(|known| known.node));
-            CliError::NotFound(format!("there is no node {node}: use one of {nodes}"))
+            refused(format!("there is no node {node}: use one of {nodes}"))
         })
     }
 
-    fn check_any_runs(&self) -> Result<(), CliError> {
+    fn check_any_runs(&self) -> Result<(), DaemonError> {
         match self.shared.get().running().next() {
             Some(_) => Ok(()),
             None => Err(refused("no node runs: start one first, with `dyn dev start`".into())),
@@ -327,7 +327,7 @@ impl Nodes {
     }
 
     /// Takes a node that runs or is paused.
-    fn take_host(&mut self, node: NodeId) -> Result<Host, CliError> {
+    fn take_host(&mut self, node: NodeId) -> Result<Host, DaemonError> {
         match self.check_known(node)? {
             Run::Stopped => Err(does_not_run(node)),
             Run::Running | Run::Paused => self.hosts.remove(&node).ok_or(does_not_run(node)),
@@ -335,16 +335,16 @@ impl Nodes {
     }
 }
 
-fn refused(reason: String) -> CliError {
-    CliError::Refused(reason)
+fn refused(reason: String) -> DaemonError {
+    DaemonError::Refused(reason)
 }
 
-fn does_not_run(node: NodeId) -> CliError {
+fn does_not_run(node: NodeId) -> DaemonError {
     refused(format!("node {node} does not run: start it with `dyn dev start {node}`"))
 }
 
 /// Ends a node on another thread, because that blocks.
-async fn end(end: impl FnOnce() + Send + 'static) -> Result<(), CliError> {
+async fn end(end: impl FnOnce() + Send + 'static) -> Result<(), DaemonError> {
     let ended = spawn_blocking(end).await;
     ended.map_err(|error| refused(format!("the node did not end in order: {error}")))
 }

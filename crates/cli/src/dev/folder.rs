@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use dynkv_admin::AdminError;
 use dynkv_client::ClusterFile;
 use dynkv_client::net::certs::{CertificateAuthority, Validity};
 use dynkv_client::net::{Identity, PeerName, Role};
@@ -25,8 +26,8 @@ use serde::{Deserialize, Serialize};
 use super::CLUSTER;
 use super::regions::Regions;
 use crate::authority::{load_ca, save_ca};
-use crate::error::CliError;
-use crate::files::{self, Access};
+use crate::daemon::DaemonError;
+use crate::daemon::files::{self, Access};
 
 /// The most nodes: each has two threads, and this is one machine.
 pub(crate) const NODES_MAX: u8 = 16;
@@ -60,13 +61,13 @@ impl Folder {
         path: &Path,
         nodes: Option<u8>,
         regions: Option<Regions>,
-    ) -> Result<Folder, CliError> {
+    ) -> Result<Folder, DaemonError> {
         let shown = path.display();
         let made_path = path.join("dev.toml");
-        fs::create_dir_all(path).map_err(CliError::file("create the folder", path))?;
+        fs::create_dir_all(path).map_err(AdminError::file("create the folder", path))?;
         let existing = match fs::read_to_string(&made_path) {
             Ok(text) => Some(toml::from_str::<DevFile>(&text).map_err(|_| {
-                CliError::Usage(format!(
+                DaemonError::Usage(format!(
                     "{} is damaged, or of another version of `dyn dev`: use that version, or create another cluster with --dir",
                     made_path.display()
                 ))
@@ -75,32 +76,32 @@ impl Folder {
                 refuse_foreign(path)?;
                 None
             }
-            Err(error) => return Err(CliError::file("read", made_path)(error)),
+            Err(error) => return Err(AdminError::file("read", made_path)(error).into()),
         };
         if let (Some(DevFile { nodes: existing, .. }), Some(wanted)) = (&existing, nodes)
             && *existing != wanted
         {
-            return Err(CliError::Usage(format!(
+            return Err(DaemonError::Usage(format!(
                 "the cluster in {shown} has {existing} nodes, not {wanted}: use --nodes {existing}, or create another cluster with --dir"
             )));
         }
         if existing.iter().zip(&regions).any(|(file, wanted)| file.regions != *wanted) {
-            return Err(CliError::Usage(format!(
+            return Err(DaemonError::Usage(format!(
                 "the cluster in {shown} does not have these regions: create another cluster with --dir"
             )));
         }
 
         let lock_path = path.join("dev.lock");
-        let lock = File::create(&lock_path).map_err(CliError::file("create", &lock_path))?;
+        let lock = File::create(&lock_path).map_err(AdminError::file("create", &lock_path))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
-                return Err(CliError::Refused(format!(
+                return Err(DaemonError::Refused(format!(
                     "`dyn dev` already runs in {shown}: use that cluster, stop it, or create another one with --dir"
                 )));
             }
             Err(TryLockError::Error(error)) => {
-                return Err(CliError::file("lock", lock_path)(error));
+                return Err(AdminError::file("lock", lock_path)(error).into());
             }
         }
         let mut folder = Folder {
@@ -118,7 +119,7 @@ impl Folder {
         Ok(folder)
     }
 
-    fn set_nodes(&mut self, nodes: u8) -> Result<(), CliError> {
+    fn set_nodes(&mut self, nodes: u8) -> Result<(), DaemonError> {
         let mut text = format!("nodes = {nodes}\n");
         if !self.regions.names().is_empty() {
             text += &format!("regions = {:?}\n", String::from(self.regions.clone()));
@@ -129,9 +130,9 @@ impl Folder {
     }
 
     /// Makes room for a further node, and returns its id.
-    pub(crate) fn add_node(&mut self) -> Result<NodeId, CliError> {
+    pub(crate) fn add_node(&mut self) -> Result<NodeId, DaemonError> {
         if self.nodes >= NODES_MAX {
-            return Err(CliError::Refused(format!(
+            return Err(DaemonError::Refused(format!(
                 "the cluster has {NODES_MAX} nodes already, the most for one process"
             )));
         }
@@ -145,8 +146,8 @@ impl Folder {
     }
 
     /// Writes down where the running cluster answers HTTP.
-    pub(crate) fn announce(&self, http: SocketAddr) -> Result<(), CliError> {
-        files::write(&http_path(&self.path), http.to_string().as_bytes(), Access::Public)
+    pub(crate) fn announce(&self, http: SocketAddr) -> Result<(), DaemonError> {
+        Ok(files::write(&http_path(&self.path), http.to_string().as_bytes(), Access::Public)?)
     }
 
     /// The cluster does not answer HTTP any more.
@@ -179,7 +180,7 @@ impl Folder {
 
     /// The certificate authority, created at the first run. It is never renewed: peers do not check
     /// the dates of an authority that they trust.
-    pub(crate) fn authority(&self) -> Result<CertificateAuthority, CliError> {
+    pub(crate) fn authority(&self) -> Result<CertificateAuthority, DaemonError> {
         let dir = self.path.join("ca");
         if dir.join("ca.pem").exists() {
             return load_ca(&dir);
@@ -194,7 +195,7 @@ impl Folder {
         &self,
         ca: &CertificateAuthority,
         id: NodeId,
-    ) -> Result<Identity, CliError> {
+    ) -> Result<Identity, DaemonError> {
         let dir = self.path.join(id.as_str());
         let (cert_path, key_path) = (dir.join("cert.pem"), dir.join("key.pem"));
         let stored = fs::read_to_string(&cert_path)
@@ -209,7 +210,7 @@ impl Folder {
         files::write(&key_path, issued.key_pem.as_bytes(), Access::Private)?;
         files::write(&cert_path, issued.cert_pem.as_bytes(), Access::Public)?;
         Identity::from_pem(ca.cert_pem(), &issued.cert_pem, &issued.key_pem)
-            .map_err(|source| CliError::NodeCertificate { path: cert_path, source })
+            .map_err(|source| DaemonError::NodeCertificate(cert_path, source))
     }
 
     /// Writes the cluster file. Keeps the certificate in it while that is valid.
@@ -217,7 +218,7 @@ impl Folder {
         &self,
         ca: &CertificateAuthority,
         seeds: Vec<String>,
-    ) -> Result<ClusterFile, CliError> {
+    ) -> Result<ClusterFile, DaemonError> {
         let path = self.cluster_file_path();
         let kept = ClusterFile::load(&path).ok().filter(|kept| {
             kept.cluster == CLUSTER
@@ -242,14 +243,14 @@ impl Folder {
                 }
             }
         };
-        file.save(&path).map_err(CliError::ClusterFile)?;
+        file.save(&path)?;
         Ok(file)
     }
 
     /// Puts the clients of the cluster file into the first region.
-    pub(crate) fn place_client(&self, file: ClusterFile) -> Result<ClusterFile, CliError> {
-        let file = file.in_region(self.regions.names()[0].as_str()).map_err(CliError::Usage)?;
-        file.save(self.path.join("cluster.toml")).map_err(CliError::ClusterFile)?;
+    pub(crate) fn place_client(&self, file: ClusterFile) -> Result<ClusterFile, DaemonError> {
+        let file = file.in_region(self.regions.names()[0].as_str()).map_err(DaemonError::Usage)?;
+        file.save(self.path.join("cluster.toml"))?;
         Ok(file)
     }
 }
@@ -259,12 +260,12 @@ fn node_id(number: u8) -> NodeId {
 }
 
 /// The file that says where the cluster of a folder answers HTTP.
-pub(super) fn http_path(folder: &Path) -> PathBuf {
+pub(crate) fn http_path(folder: &Path) -> PathBuf {
     folder.join("dev.http")
 }
 
 /// A folder under one name, whatever path leads to it.
-pub(super) fn shown(folder: &Path) -> String {
+pub(crate) fn shown(folder: &Path) -> String {
     fs::canonicalize(folder).unwrap_or_else(|_| folder.to_owned()).display().to_string()
 }
 
@@ -273,12 +274,12 @@ fn expires_soon(identity: &Identity) -> bool {
 }
 
 /// Refuses a folder that holds other files, so that a mistyped path does no harm.
-pub(crate) fn refuse_foreign(path: &Path) -> Result<(), CliError> {
-    let entries = fs::read_dir(path).map_err(CliError::file("read the folder", path))?;
+pub(crate) fn refuse_foreign(path: &Path) -> Result<(), DaemonError> {
+    let entries = fs::read_dir(path).map_err(AdminError::file("read the folder", path))?;
     for entry in entries {
-        let name = entry.map_err(CliError::file("read the folder", path))?.file_name();
+        let name = entry.map_err(AdminError::file("read the folder", path))?.file_name();
         if name != "dev.lock" {
-            return Err(CliError::Usage(format!(
+            return Err(DaemonError::Usage(format!(
                 "{} holds other files, for example {}: choose an empty or a new folder with --dir",
                 path.display(),
                 name.display()
@@ -292,7 +293,7 @@ pub(crate) fn refuse_foreign(path: &Path) -> Result<(), CliError> {
 mod tests {
     use super::*;
 
-    fn open(path: &Path, nodes: Option<u8>) -> Result<Folder, CliError> {
+    fn open(path: &Path, nodes: Option<u8>) -> Result<Folder, DaemonError> {
         Folder::open(path, nodes, None)
     }
 

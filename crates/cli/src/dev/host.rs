@@ -16,8 +16,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::faults;
 use super::state::{Run, SharedState};
-use crate::error::CliError;
-use crate::output;
+use crate::daemon::DaemonError;
+use crate::daemon::messages;
 
 /// A running node. It has its own thread and runtime, as a process of its own would: a node is
 /// fastest on one thread.
@@ -77,12 +77,12 @@ impl Host {
         any_port: bool,
         shared: Arc<SharedState>,
         ended: mpsc::UnboundedSender<NodeId>,
-    ) -> Result<Host, CliError> {
+    ) -> Result<Host, DaemonError> {
         let (ready, started) = oneshot::channel();
         let (commands, received) = mpsc::channel(1);
         let (serves, serving) = watch::channel(Serving::NotYet);
         let failed = |error: std::io::Error| {
-            CliError::Refused(format!(
+            DaemonError::Refused(format!(
                 "cannot start a thread for node {node} ({error}): raise the limit on processes"
             ))
         };
@@ -111,27 +111,27 @@ impl Host {
     }
 
     /// Founds the cluster at this node.
-    pub(crate) async fn create_cluster(&self, request: Create) -> Result<(), CliError> {
+    pub(crate) async fn create_cluster(&self, request: Create) -> Result<(), DaemonError> {
         let node = self.info.id;
         let (reply, replied) = oneshot::channel();
         let sent = self.commands.send(Command::CreateCluster(request, reply)).await;
         sent.map_err(|_| stopped(node))?;
         let result = replied.await.map_err(|_| stopped(node))?;
-        result.map_err(|reason| CliError::Refused(format!("node {node}: {reason}")))
+        result.map_err(|reason| DaemonError::Refused(format!("node {node}: {reason}")))
     }
 
     /// Waits until the node serves requests, or has ended because it had left the cluster.
-    pub(crate) async fn serving(&self) -> Result<(), CliError> {
+    pub(crate) async fn serving(&self) -> Result<(), DaemonError> {
         let (node, mut serving) = (self.info.id, self.serving.clone());
         let known = serving.wait_for(|serving| !matches!(serving, Serving::NotYet)).await;
         match &*known.map_err(|_| stopped(node))? {
-            Serving::No(reason) => Err(CliError::Refused(format!("node {node}: {reason}"))),
+            Serving::No(reason) => Err(DaemonError::Refused(format!("node {node}: {reason}"))),
             _ => Ok(()),
         }
     }
 
     /// Lets the node do nothing, like SIGSTOP. Returns when it does nothing.
-    pub(crate) async fn pause(&mut self) -> Result<(), CliError> {
+    pub(crate) async fn pause(&mut self) -> Result<(), DaemonError> {
         let (sender, receiver) = blocking::channel();
         let (began, begun) = oneshot::channel();
         let sent = self.commands.send(Command::Pause(receiver, began)).await;
@@ -173,8 +173,8 @@ impl Host {
     }
 }
 
-pub(crate) fn stopped(node: NodeId) -> CliError {
-    CliError::Refused(format!(
+pub(crate) fn stopped(node: NodeId) -> DaemonError {
+    DaemonError::Refused(format!(
         "node {node} has stopped unexpectedly: see the log above, or set DYN_LOG=debug and start again"
     ))
 }
@@ -232,21 +232,21 @@ impl Running {
                     return true;
                 }
                 End::Left(reason) => {
-                    output::note(format_args!("node {} has ended: {reason}", self.node));
+                    messages::note(format_args!("node {} has ended: {reason}", self.node));
                     node.shutdown().await;
                     self.shared.remove(self.node);
                     let _ = self.serves.send(Serving::Left);
                     return true;
                 }
                 End::OldDisk(reason) => {
-                    output::note(format_args!("node {} starts again: {reason}", self.node));
+                    messages::note(format_args!("node {} starts again: {reason}", self.node));
                     // At the address that the other nodes and the cluster file have.
                     config.listen = node.local_addr();
                     node.shutdown().await;
                     node = match self.start(&config).await {
                         Ok(node) => node,
                         Err(error) => {
-                            output::note(format_args!("the node cannot start: {error}"));
+                            messages::note(format_args!("the node cannot start: {error}"));
                             return false;
                         }
                     };

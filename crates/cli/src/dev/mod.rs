@@ -6,7 +6,6 @@ pub(crate) mod folder;
 mod host;
 pub(crate) mod load;
 pub(crate) mod regions;
-pub(crate) mod remote;
 pub(crate) mod state;
 
 pub(crate) use host::stopped;

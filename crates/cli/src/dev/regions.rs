@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::Duration;
 
+use dynkv_admin::nodes::wait_until_known;
+use dynkv_admin::{AdminError, text};
 use dynkv_client::proto::{BucketQuorum, Quorum, are_regions_ready};
 use dynkv_client::ring::{self, Layout, Member, NodeId};
 use dynkv_client::{Client, ClusterFile};
 use serde::{Deserialize, Serialize};
 
-use crate::error::CliError;
-use crate::nodes::wait_until_known;
-use crate::{output, text};
+use crate::daemon::DaemonError;
+use crate::daemon::messages;
 
 /// A datagram between two regions takes this long.
 pub(crate) const DELAY_MS: u64 = 40;
@@ -83,7 +84,7 @@ impl Regions {
 
     /// Names the regions at the first run, and waits until they are ready. Then makes `local` the
     /// default quorum. Returns whether it is that.
-    pub(crate) async fn name(&self, file: &ClusterFile) -> Result<bool, CliError> {
+    pub(crate) async fn name(&self, file: &ClusterFile) -> Result<bool, DaemonError> {
         let zones =
             self.0.iter().flat_map(|it| ZONES.map(|z| (format!("{it}-{z}"), it.to_string())));
         // Only a layout without zones is invalid.
@@ -91,21 +92,24 @@ impl Regions {
         let client = Client::connect(file).await?;
         let is_new = client.view().membership().regions().is_empty();
         if is_new {
-            client.propose(change, Vec::new()).await.map_err(CliError::of("naming the regions"))?;
+            client
+                .propose(change, Vec::new())
+                .await
+                .map_err(AdminError::of("naming the regions"))?;
         }
         for _ in 0..300 {
             if client.refresh().await.is_ok_and(|view| are_regions_ready(view.membership())) {
                 if is_new {
                     let change = BucketQuorum::new("", Quorum::Local).to_change();
                     let set = client.propose(change, Vec::new()).await;
-                    set.map_err(CliError::of("setting the default quorum"))?;
-                    wait_until_known(&client, output::note).await;
+                    set.map_err(AdminError::of("setting the default quorum"))?;
+                    wait_until_known(&client, messages::note).await;
                 }
                 return Ok(client.view().buckets().quorum("") == Quorum::Local);
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        output::note("the regions are not ready yet: see `dyn diag`");
+        messages::note("the regions are not ready yet: see `dyn diag`");
         Ok(false)
     }
 }

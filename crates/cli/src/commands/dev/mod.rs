@@ -1,7 +1,9 @@
 //! `dyn dev`
 
 mod drill;
+mod http;
 mod play;
+mod remote;
 mod rest;
 
 use std::fs;
@@ -16,16 +18,17 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use self::drill::Drill;
+use self::http::HttpArguments;
 use self::play::Play;
 use crate::connection::{block_on, named_file};
 use crate::daemon::http::{DevHttp, Http, Listen, Upstream};
-use crate::daemon::logging::LogOptions;
 use crate::dev::CLUSTER;
 use crate::dev::cluster::DevCluster;
 use crate::dev::folder::Folder;
 use crate::dev::regions::{DELAY_MS, Regions};
 use crate::error::CliError;
 use crate::exit::Exit;
+use crate::serving::LogOptions;
 use crate::signals::Stop;
 use crate::{dev, output, text};
 
@@ -62,7 +65,7 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "BASE", value_parser = clap::value_parser!(u16).range(1..=65_520))]
     port: Option<u16>,
     #[command(flatten)]
-    http: DevHttp,
+    http: HttpArguments,
     /// Print one line of JSON when the cluster is ready, or when a subcommand has acted
     #[arg(long, global = true)]
     json: bool,
@@ -96,20 +99,20 @@ impl Dev {
             }
         };
         let drill = Drill::read(&dir)?;
-        self.http.is_private = drill.is_some();
+        let http = self.http.clone().options(drill.is_some());
         let to_fill = self.from.is_some().then_some(&*dir);
         let cluster = Arc::new(DevCluster::new(folder, self.port, ended)?);
         block_on(async {
             let mut stop = Stop::listen()?;
             let ended = tokio::select! {
                 signal = stop.recv() => Ok(signal),
-                ready = start(&cluster, self.http.clone(), to_fill) => match ready {
+                ready = start(&cluster, http, to_fill) => match ready {
                     Err(error) => Err(error),
                     Ok(gateways) => {
                         self.report_ready(&cluster, &dir, &gateways, begun, drill);
                         let ended = tokio::select! {
                             signal = stop.recv() => Ok(signal),
-                            Some(node) = endings.recv() => Err(dev::stopped(node)),
+                            Some(node) = endings.recv() => Err(dev::stopped(node).into()),
                         };
                         // Before the nodes, which its last requests need.
                         tokio::select! {

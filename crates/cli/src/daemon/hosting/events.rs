@@ -1,14 +1,14 @@
 //! What `dyn node start` prints about its nodes.
 
 use std::cell::Cell;
+use std::io::{self, Write};
 use std::net::SocketAddr;
 
 use dynkv_client::ring::NodeId;
 use dynkv_node::Node;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::systemd;
-use crate::output;
 
 /// Reports events of the node on stdout, where programs that start nodes read them.
 pub(super) struct Events {
@@ -33,26 +33,22 @@ impl Events {
 
     pub(super) fn tell_port(&self, event: &str, words: &str, address: SocketAddr) {
         let node = self.node;
-        // A closed stdout does not stop the node.
-        let _ = match self.json {
-            true => output::json(
-                &json!({"event": event, "node": node.to_string(), event: address.to_string()}),
-            ),
-            false => output::line(format_args!("node {node} answers {words}://{address}")),
-        };
+        let line = json!({"event": event, "node": node, event: address});
+        self.print(&line, &format!("node {node} answers {words}://{address}"));
     }
 
     pub(super) fn tell(&self, event: &str, text: &str) {
-        let Events { json, node, listen, address, .. } = self;
+        let Events { node, listen, address, .. } = self;
         systemd::tell(*node, event, text);
+        self.print(
+            &json!({"event": event, "node": node, "listen": listen, "address": address}),
+            text,
+        );
+    }
+
+    fn print(&self, json: &Value, text: &str) {
+        let line = if self.json { format!("{json}\n") } else { format!("{text}\n") };
         // A closed stdout does not stop the node.
-        let _ = if *json {
-            let (node, listen) = (node.to_string(), listen.to_string());
-            output::json(
-                &json!({"event": event, "node": node, "listen": listen, "address": address}),
-            )
-        } else {
-            output::line(text)
-        };
+        let _ = io::stdout().write_all(line.as_bytes());
     }
 }

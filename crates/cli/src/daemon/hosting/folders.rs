@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use dynkv_admin::text;
 use dynkv_client::ring::NodeId;
 
 use crate::cores::host_of;
-use crate::error::CliError;
-use crate::text;
+use crate::daemon::DaemonError;
 
 /// The folder of the node `id`. `all` are the nodes of the process.
-pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBuf, CliError> {
+pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBuf, DaemonError> {
     let own = dir.join(id.as_str());
     let is_at_top = match owner(dir) {
         Some(owner) => owner == id,
@@ -22,7 +22,7 @@ pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBu
         None => has_data(dir) && all.first() == Some(&id),
     };
     let folder = match (is_at_top, has_data(&own)) {
-        (true, true) => Err(CliError::Usage(format!(
+        (true, true) => Err(DaemonError::Usage(format!(
             "node {id} has data in both {} and {}: give it a data directory with only the current one",
             dir.display(),
             own.display()
@@ -32,7 +32,7 @@ pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBu
         (false, _) => Ok(own),
     }?;
     match later_folder(dir, &folder, id) {
-        Some(later) => Err(CliError::Refused(format!(
+        Some(later) => Err(DaemonError::Refused(format!(
             "node {id} was restored to {0}, or has run there, since it last ran on {1}: set data_dir to {0}, or move that folder elsewhere to go on with {1}",
             later.display(),
             dir.display()
@@ -75,7 +75,7 @@ fn later_folder(dir: &Path, folder: &Path, id: NodeId) -> Option<PathBuf> {
 ///
 /// Refuses the directory of another host. The nodes `all` may run elsewhere, and would count as
 /// lost disks here. A single node makes this check itself.
-pub(crate) fn check_others(dir: &Path, all: &[NodeId]) -> Result<(), CliError> {
+pub(crate) fn check_others(dir: &Path, all: &[NodeId]) -> Result<(), DaemonError> {
     let folders = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let folders = folders.chain((all.len() > 1).then(|| dir.into()));
     let (own, others): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
@@ -85,7 +85,7 @@ pub(crate) fn check_others(dir: &Path, all: &[NodeId]) -> Result<(), CliError> {
     }
     let (dir, others) = (dir.display(), text::join(others));
     match host_of(all) {
-        Some(host) if own.is_empty() => Err(CliError::Refused(format!(
+        Some(host) if own.is_empty() => Err(DaemonError::Refused(format!(
             "the data directory {dir} belongs to {others}, and the certificates are those of host {host}: install the files of this host, or give a new host an empty directory"
         ))),
         _ => {
@@ -110,12 +110,11 @@ fn owner(folder: &Path) -> Option<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nodes::tests::id;
 
     #[test]
     fn node_with_data_keeps_its_folder() {
         let dir = tempfile::tempdir().unwrap();
-        let (top, [a, b]) = (dir.path(), ["a", "a-2"].map(id));
+        let (top, [a, b]) = (dir.path(), ["a", "a-2"].map(|id| id.parse().unwrap()));
         let fill = |folder: &Path, node: NodeId| {
             fs::create_dir_all(folder).unwrap();
             fs::write(folder.join("node.json"), format!(r#"{{"node": "{node}"}}"#)).unwrap();

@@ -10,8 +10,8 @@ use dynkv_client::ring::NodeId;
 use dynkv_node::Node;
 use parking_lot::Mutex;
 
+use crate::daemon::DaemonError;
 use crate::daemon::http::{Http, HttpsFiles, Listen, Upstream};
-use crate::error::CliError;
 
 /// Where to answer HTTP requests, and with which certificate.
 pub(crate) type Https = (SocketAddr, HttpsFiles);
@@ -84,7 +84,7 @@ impl SharedGateway {
         &self,
         node: &Node,
         identity: Identity,
-    ) -> Result<Option<(SocketAddr, Option<SocketAddr>)>, CliError> {
+    ) -> Result<Option<(SocketAddr, Option<SocketAddr>)>, DaemonError> {
         let Some((address, files)) = self.https.clone() else { return Ok(None) };
         if files.http_certificate.is_none() {
             node.set_https(address);

@@ -19,14 +19,16 @@ use tokio::time::sleep;
 
 pub(crate) use self::gateway::Https;
 use self::gateway::SharedGateway;
+pub(crate) use self::run::Outcome;
 use self::run::{End, run_once};
-use crate::connection::block_on;
+use crate::daemon::DaemonError;
+use crate::daemon::block_on;
 use crate::daemon::config::{Engine, NodeFile};
+use crate::daemon::files;
+use crate::daemon::messages;
 use crate::daemon::reload::{self, NodeFiles};
-use crate::error::CliError;
-use crate::exit::Exit;
 use crate::signals::{Reload, Stop};
-use crate::{files, output, text};
+use dynkv_admin::text;
 
 /// The pause before a node that could not be added is started again.
 const RETRY: Duration = Duration::from_secs(30);
@@ -59,7 +61,7 @@ pub(crate) struct Host {
 
 /// Reads the present settings of all nodes, and those of their gateway.
 pub(crate) type ReadNodes =
-    Box<dyn Fn() -> Result<(Vec<HostedNode>, Option<Https>), CliError> + Sync>;
+    Box<dyn Fn() -> Result<(Vec<HostedNode>, Option<Https>), DaemonError> + Sync>;
 
 impl Host {
     pub(crate) fn new(files: NodeFiles, read: ReadNodes, json: bool, https: Option<Https>) -> Host {
@@ -79,7 +81,7 @@ impl Host {
     ///
     /// If a node fails, all stop in order, so that a service manager starts them again. A node
     /// ends alone if it leaves the cluster, cannot join, or was added and has not served yet.
-    pub(crate) fn run(&self, nodes: Vec<HostedNode>) -> Result<Exit, CliError> {
+    pub(crate) fn run(&self, nodes: Vec<HostedNode>) -> Result<Outcome, DaemonError> {
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
         systemd::expect(&ids);
         self.gateway.expect(&ids);
@@ -89,7 +91,7 @@ impl Host {
             let (ended, ends) = mpsc::unbounded_channel();
             let (running, departed) = Default::default();
             let threads = Threads { host: self, scope, ended, running, departed, retries: false };
-            block_on(threads.supervise(nodes, ends))
+            block_on(threads.supervise(nodes, ends))?
         })
     }
 
@@ -118,16 +120,16 @@ impl Host {
     fn settings_error(&self) -> Option<String> {
         let read = (self.read)().and_then(|(_, https)| {
             let mut paths = https.iter().flat_map(|(_, files)| files.paths());
-            paths.try_for_each(|path| files::read_text(&path).map(drop))
+            Ok(paths.try_for_each(|path| files::read_text(&path).map(drop))?)
         });
         match read {
-            Ok(()) | Err(CliError::NodeCertificate { .. }) => None,
+            Ok(()) | Err(DaemonError::NodeCertificate(..)) => None,
             Err(error) => Some(error.to_string()),
         }
     }
 
     /// Runs one node until it ends.
-    fn run_node(&self, mut node: HostedNode) -> Result<End, CliError> {
+    fn run_node(&self, mut node: HostedNode) -> Result<End, DaemonError> {
         block_on(async {
             let mut stop = Stop::listen()?.or_after(self.stopping.subscribe());
             let mut reload = Reload::listen()?;
@@ -139,7 +141,7 @@ impl Host {
                     end => return Ok(end),
                 }
             }
-        })
+        })?
     }
 }
 
@@ -152,7 +154,7 @@ impl Drop for StopAll<'_> {
 }
 
 /// How the thread of a node has ended.
-type Ended = (NodeId, thread::Result<Result<End, CliError>>);
+type Ended = (NodeId, thread::Result<Result<End, DaemonError>>);
 
 /// The threads of the nodes.
 struct Threads<'scope, 'env> {
@@ -172,22 +174,22 @@ impl Threads<'_, '_> {
         mut self,
         nodes: Vec<HostedNode>,
         mut ends: mpsc::UnboundedReceiver<Ended>,
-    ) -> Result<Exit, CliError> {
+    ) -> Result<Outcome, DaemonError> {
         let host = self.host;
         // Before anything else: a signal must not end the process while a store opens.
         let (mut stop, mut reload) = (Stop::listen()?, Reload::listen()?);
         reload.watch(host.files.paths(None));
         self.start(nodes)?;
-        let mut result = Ok(Exit::Ok);
+        let mut result = Ok(Outcome::Stopped);
         while !self.running.is_empty() {
             tokio::select! {
                 Some((node, ended)) = ends.recv() => {
                     let ended = ended.unwrap_or_else(|panic| resume_unwind(panic));
                     match (&result, self.note_end(node, ended)) {
                         // Only one error can be returned.
-                        (Err(_), Err(error)) => output::error(&error),
+                        (Err(_), Err(error)) => messages::error(&error),
                         (Ok(_), Err(error)) => result = Err(error),
-                        (Ok(exit), Ok(end)) => result = Ok(worse(*exit, end)),
+                        (Ok(outcome), Ok(end)) => result = Ok(end.max(*outcome)),
                         (Err(_), Ok(_)) => {}
                     }
                 }
@@ -204,7 +206,7 @@ impl Threads<'_, '_> {
         result
     }
 
-    fn start(&mut self, nodes: Vec<HostedNode>) -> Result<(), CliError> {
+    fn start(&mut self, nodes: Vec<HostedNode>) -> Result<(), DaemonError> {
         let (host, mut all) = (self.host, self.host.nodes.lock());
         let new: Vec<NodeId> =
             nodes.iter().map(|it| it.id).filter(|id| !all.contains(id)).collect();
@@ -220,7 +222,7 @@ impl Threads<'_, '_> {
                 drop(ended.send((id, catch_unwind(AssertUnwindSafe(|| host.run_node(node))))));
             };
             thread.spawn_scoped(self.scope, run).map_err(|error| {
-                CliError::Refused(format!(
+                DaemonError::Refused(format!(
                     "cannot start a thread for node {id} ({error}): raise the limit on processes"
                 ))
             })?;
@@ -244,7 +246,7 @@ impl Threads<'_, '_> {
             let Some(first) = nodes.first() else { return Ok(()) };
             let ids = text::join(nodes.iter().map(|node| node.id));
             if first.config.memory_bytes.is_some_and(|bytes| bytes < MEMORY_BYTES_MIN) {
-                return Err(CliError::Refused(format!(
+                return Err(DaemonError::Refused(format!(
                     "each node needs {}, which is not left for {ids}: give the process more memory",
                     text::bytes(MEMORY_BYTES_MIN)
                 )));
@@ -257,8 +259,12 @@ impl Threads<'_, '_> {
         }
     }
 
-    /// Lets the other nodes stop, unless `node` ends alone. Returns its part in the exit code.
-    fn note_end(&mut self, node: NodeId, ended: Result<End, CliError>) -> Result<Exit, CliError> {
+    /// Lets the other nodes stop, unless `node` ends alone. Returns its part in the outcome.
+    fn note_end(
+        &mut self,
+        node: NodeId,
+        ended: Result<End, DaemonError>,
+    ) -> Result<Outcome, DaemonError> {
         self.running.remove(&node);
         let host = self.host;
         let others_go_on = !self.running.is_empty();
@@ -271,7 +277,7 @@ impl Threads<'_, '_> {
             Err(error) if others_go_on && !host.gateway.counts(node) => Some(error),
             ended => {
                 host.stop("the end of another node");
-                return ended.and_then(End::exit);
+                return ended.and_then(End::outcome);
             }
         };
         if let Some(error) = failure {
@@ -282,10 +288,6 @@ impl Threads<'_, '_> {
         if !host.is_stopping() {
             systemd::tell(node, "left", &format!("node {node} has ended, and the others go on"));
         }
-        Ok(Exit::Ok)
+        Ok(Outcome::Stopped)
     }
-}
-
-fn worse(a: Exit, b: Exit) -> Exit {
-    if b as u8 > a as u8 { b } else { a }
 }

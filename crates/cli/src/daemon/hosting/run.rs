@@ -10,10 +10,9 @@ use tokio::time::sleep;
 
 use super::events::Events;
 use super::{Host, HostedNode};
+use crate::daemon::DaemonError;
 use crate::daemon::config::Engine;
-use crate::error::CliError;
-use crate::exit::Exit;
-use crate::output;
+use crate::daemon::messages;
 use crate::signals::{Reload, Stop};
 
 /// A node that does not serve after this time says what it waits for. Nodes gossip every second, so
@@ -33,23 +32,34 @@ enum RunEnd {
     Store(StoreEnd),
 }
 
+/// How a process has ended without an error. Of its nodes, the last of these counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Outcome {
+    /// The nodes have stopped in order, or have left the cluster.
+    Stopped,
+    /// A node was removed, or its id had left before the start.
+    Removed,
+    /// A second signal has stopped a node at once.
+    Interrupted,
+}
+
 /// What follows from the end of a run.
 pub(super) enum End {
     /// The node is to be started again.
     Again,
     /// The process stops.
-    Stopped(Exit),
+    Stopped(Outcome),
     /// The node is no member any more. Other nodes of the process go on.
-    Departed(Exit),
+    Departed(Outcome),
     /// The cluster does not let the node join. Other nodes of the process go on.
-    NotJoined(CliError),
+    NotJoined(DaemonError),
 }
 
 impl End {
-    pub(super) fn exit(self) -> Result<Exit, CliError> {
+    pub(super) fn outcome(self) -> Result<Outcome, DaemonError> {
         match self {
-            End::Again => Ok(Exit::Ok),
-            End::Stopped(exit) | End::Departed(exit) => Ok(exit),
+            End::Again => Ok(Outcome::Stopped),
+            End::Stopped(outcome) | End::Departed(outcome) => Ok(outcome),
             End::NotJoined(error) => Err(error),
         }
     }
@@ -61,7 +71,7 @@ pub(super) async fn run_once(
     hosted: &mut HostedNode,
     stop: &mut Stop,
     reload: &mut Reload,
-) -> Result<End, CliError> {
+) -> Result<End, DaemonError> {
     let HostedNode { config, engine, join, .. } = hosted;
     let join = join.as_ref();
     let cluster = config.identity.name().cluster().to_owned();
@@ -146,32 +156,32 @@ pub(super) async fn run_once(
     tokio::select! {
         () = shutdown => events.tell("stopped", &format!("node {id} has stopped")),
         signal = second_signal => {
-            output::note(format_args!(
+            messages::note(format_args!(
                 "{signal} again: stopped at once; the outcome of running requests is unknown"
             ));
-            return Ok(End::Stopped(Exit::Interrupted));
+            return Ok(End::Stopped(Outcome::Interrupted));
         }
     }
     match end {
-        RunEnd::Signal(_) => Ok(End::Stopped(Exit::Ok)),
+        RunEnd::Signal(_) => Ok(End::Stopped(Outcome::Stopped)),
         RunEnd::Departed(_)
         | RunEnd::Refused(NotServing::OldDisk { .. })
         | RunEnd::Store(StoreEnd::Reopen { .. })
             if is_signalled =>
         {
-            Ok(End::Stopped(Exit::Ok))
+            Ok(End::Stopped(Outcome::Stopped))
         }
-        RunEnd::Departed(_) if has_left => Ok(End::Departed(Exit::Ok)),
+        RunEnd::Departed(_) if has_left => Ok(End::Departed(Outcome::Stopped)),
         RunEnd::Departed(reason) => {
-            output::error(&CliError::Refused(reason.to_string()));
-            Ok(End::Departed(Exit::Refused))
+            messages::error(&reason);
+            Ok(End::Departed(Outcome::Removed))
         }
         RunEnd::Refused(NotServing::OldDisk { .. }) | RunEnd::Store(StoreEnd::Reopen { .. }) => {
             Ok(End::Again)
         }
-        RunEnd::Store(end) => Err(CliError::Refused(format!("node {id} has stopped: {end}"))),
-        RunEnd::Refused(reason) => Err(CliError::Refused(reason.to_string())),
-        RunEnd::NotJoined(reason) => Ok(End::NotJoined(CliError::Refused(reason))),
+        RunEnd::Store(end) => Err(DaemonError::Refused(format!("node {id} has stopped: {end}"))),
+        RunEnd::Refused(reason) => Err(DaemonError::Refused(reason.to_string())),
+        RunEnd::NotJoined(reason) => Ok(End::NotJoined(DaemonError::Refused(reason))),
     }
 }
 

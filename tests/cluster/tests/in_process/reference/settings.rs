@@ -94,7 +94,7 @@ pub(super) fn page() -> Page {
     page.table(["setting", "meaning", "required"], &Vec::from_iter(rows.chain([region])));
 
     page.add(VARIABLES);
-    let others = listed(&read("crates/cli/src/daemon/environment.rs"));
+    let others = listed(&read("crates/cli/src/environment.rs"));
     let mut rows: BTreeMap<_, _> = others.into_iter().map(|(it, text)| (code(&it), text)).collect();
     for argument in below(&root).into_iter().flat_map(Argument::all_of) {
         let is_above = node.contains(&argument) || gateway.contains(&argument);
@@ -137,6 +137,6 @@ fn check_variables(page: &str) {
     let names: Vec<_> = calls.chain(constants).flat_map(literals).collect();
     assert!(names.len() > 5, "the variables were not found");
     for name in names {
-        assert!(page.contains(&code(name)), "describe {name} in cli/src/daemon/environment.rs");
+        assert!(page.contains(&code(name)), "describe {name} in cli/src/environment.rs");
     }
 }

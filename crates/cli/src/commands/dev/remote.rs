@@ -11,19 +11,19 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use super::folder::{http_path, shown};
-use super::state::{Action, State};
+use crate::dev::folder::{http_path, shown};
+use crate::dev::state::{Action, State};
 use crate::error::CliError;
 
 /// A running development cluster, found through its folder.
-pub(crate) struct Remote {
+pub(super) struct Remote {
     folder: PathBuf,
     address: SocketAddr,
 }
 
 impl Remote {
     /// Finds the cluster that runs in `folder`, and its state.
-    pub(crate) async fn find(folder: &Path) -> Result<(Remote, State), CliError> {
+    pub(super) async fn find(folder: &Path) -> Result<(Remote, State), CliError> {
         let absent = || {
             CliError::Unreachable(format!(
                 "`dyn dev` does not run in {}: start it in another shell, or name its folder with --dir",
@@ -41,7 +41,7 @@ impl Remote {
     }
 
     /// Does something to the cluster. Returns its state afterwards.
-    pub(crate) async fn act(&self, action: &Action) -> Result<State, CliError> {
+    pub(super) async fn act(&self, action: &Action) -> Result<State, CliError> {
         let body = serde_json::to_string(action).map_err(|error| self.failed(&error))?;
         self.request(Method::POST, body).await
     }
