@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{FromArgMatches, Parser, Subcommand};
 use dynkv_client::proto::{BucketChange, BucketFlag};
+use dynkv_daemon::logging;
 
 use crate::commands;
-use crate::daemon::logging;
 use crate::environment::{ignore_empty_tmpdir, without_empty_variables};
 use crate::error::CliError;
 use crate::exit::{self, Exit};

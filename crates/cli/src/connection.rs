@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use dynkv_client::{Client, ClusterFile, ClusterFileError, ConnectError, Options};
+use dynkv_daemon::dev::CLUSTER;
 
-use crate::dev::CLUSTER;
 use crate::error::CliError;
 use crate::text::parse_duration;
 
@@ -91,5 +91,5 @@ fn load(path: &Path) -> Result<ClusterFile, CliError> {
 pub(crate) fn block_on<T>(
     future: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
-    crate::daemon::block_on(future)?
+    dynkv_daemon::block_on(future)?
 }

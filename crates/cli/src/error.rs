@@ -10,11 +10,11 @@ use dynkv_client::net::NameError;
 use dynkv_client::net::certs::CertsError;
 use dynkv_client::proto::{BucketError, FailureCode};
 use dynkv_client::{ClusterFileError, ConnectError, Error, ParseContextError};
+use dynkv_daemon::DaemonError;
 use dynkv_import::ImportError;
 use dynkv_node::{ConvertError, RestoreError, StartError};
 use thiserror::Error;
 
-use crate::daemon::DaemonError;
 use crate::exit::Exit;
 use crate::value::ValueError;
 

@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use dynkv_client::text_file;
+pub(crate) use dynkv_daemon::files::{Access, read_text, write};
 
-pub(crate) use crate::daemon::files::{Access, read_text, write};
 use crate::error::CliError;
 
 /// Like [`write()`], for a path that the user has named: `-` is stdout.
@@ -18,7 +18,7 @@ pub(crate) fn print(bytes: &[u8], access: Access) -> Result<(), CliError> {
     #[cfg(unix)]
     std::os::fd::AsFd::as_fd(&io::stdout())
         .try_clone_to_owned()
-        .and_then(|stdout| crate::daemon::files::protect_redirected(&stdout.into(), access))
+        .and_then(|stdout| dynkv_daemon::files::protect_redirected(&stdout.into(), access))
         .map_err(CliError::file("keep other users from reading", "standard output"))?;
     crate::output::data(bytes)
 }

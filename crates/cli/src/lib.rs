@@ -1,14 +1,10 @@
 #![doc = include_str!("../README.md")]
 
 mod args;
-mod authority;
 mod bench;
 mod commands;
 mod connection;
 mod context;
-mod cores;
-mod daemon;
-mod dev;
 mod environment;
 mod error;
 mod exit;
@@ -25,7 +21,6 @@ mod quorum;
 mod revoked;
 mod screen;
 mod serving;
-mod signals;
 mod text;
 mod trace;
 mod typed;
@@ -51,7 +46,7 @@ use crate::exit::Exit;
 /// Data goes to stdout, everything else to stderr. A closed stdout or stderr causes no panic.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     #[cfg(unix)]
-    signals::restore_defaults_in_container();
+    dynkv_daemon::signals::restore_defaults_in_container();
     let cli = match args::parse(args.into_iter().collect()) {
         Ok(cli) => cli,
         Err(error) => return args::report(&error),
@@ -60,7 +55,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let _ = rlimit::increase_nofile_limit(1 << 16);
     let ended = cli.command.run();
     #[cfg(feature = "otel")]
-    daemon::traces::stop();
+    dynkv_daemon::traces::stop();
     match ended {
         Ok(exit) => exit.into(),
         // The reader of the pipe has enough, as `head` does.

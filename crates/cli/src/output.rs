@@ -4,10 +4,10 @@ use std::fmt;
 use std::io::{self, IsTerminal, Write};
 
 use comfy_table::{CellAlignment, Table, presets};
+pub(crate) use dynkv_daemon::messages::{error, note, stdout_colours};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::Value;
 
-pub(crate) use crate::daemon::messages::{error, note, stdout_colours};
 use crate::error::CliError;
 use crate::screen;
 use crate::text::{one_line, wrapped};

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::thread;
 use std::time::Duration;
 
+use dynkv_daemon::signals::{Reload, Stop};
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyModifiers};
 use ratatui::crossterm::terminal;
 use ratatui::{DefaultTerminal, Frame};
@@ -12,7 +13,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use crate::error::CliError;
-use crate::signals::{Reload, Stop};
 
 /// The columns for text on stdout. Longer lines are hard to read.
 pub(crate) fn width() -> usize {

@@ -5,10 +5,10 @@ use std::num::{NonZeroU8, NonZeroU16};
 use std::path::PathBuf;
 
 use clap::Args;
+use dynkv_daemon::config::{parse_cors_origin, parse_listen};
+use dynkv_daemon::http::HttpsFiles;
+use dynkv_daemon::logging::LogFormat;
 
-use crate::daemon::config::{parse_cors_origin, parse_listen};
-use crate::daemon::http::HttpsFiles;
-use crate::daemon::logging::LogFormat;
 use crate::typed::choice;
 
 const LOG_FORMATS: &[(LogFormat, &str, &str)] = &[

@@ -7,8 +7,7 @@ use std::str::FromStr;
 
 use clap::builder::{PathBufValueParser, PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, Command};
-
-use crate::daemon::config::check_place;
+use dynkv_daemon::config::check_place;
 
 /// The parser of an option that takes one of these names. Shells complete them.
 pub(crate) fn one_of<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>

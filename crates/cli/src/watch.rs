@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use dynkv_daemon::signals::Stop;
 use ratatui::Frame;
 use ratatui::crossterm::event::KeyCode;
 use ratatui::layout::{Constraint, Layout};
@@ -16,7 +17,6 @@ use tokio::time::sleep;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::screen::{self, View};
-use crate::signals::Stop;
 use crate::text::parse_duration;
 use crate::{output, text};
 

@@ -34,9 +34,9 @@
 //!
 //! # What this crate does not do
 //!
-//! It starts no runtime, installs no signal handlers and reads no configuration files: `dynkv-cli`
-//! does. Its only inputs are a UDP socket, a [`Storage`](storage::Storage), tokio's time and an
-//! [`Env`].
+//! It starts no runtime, installs no signal handlers and reads no configuration files:
+//! `dynkv-daemon` does. Its only inputs are a UDP socket, a [`Storage`](storage::Storage), tokio's
+//! time and an [`Env`].
 
 mod background;
 mod cluster;

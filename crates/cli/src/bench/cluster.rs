@@ -21,7 +21,6 @@ use tokio::time::timeout;
 
 use super::run::LocalNodes;
 use crate::connection::Connection;
-use crate::daemon::logging;
 use crate::error::CliError;
 use crate::files::{self, Access};
 
@@ -158,7 +157,7 @@ impl NodeProcess {
         for seed in seeds {
             command.args(["--seed", seed]);
         }
-        if logging::variable().is_none() {
+        if std::env::var("DYN_LOG").unwrap_or_default().is_empty() {
             command.env("DYN_LOG", "warn");
         }
         let mut child = command

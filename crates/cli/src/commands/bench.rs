@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use dynkv_client::proto::check_bucket_name;
 use dynkv_client::{Client, ClusterFile};
+use dynkv_daemon::signals::Stop;
 use serde_json::json;
 
 use crate::bench::cluster::TemporaryCluster;
@@ -19,7 +20,6 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
 use crate::quorum::{DataConnection, WriteQuorum, parse_count};
-use crate::signals::Stop;
 use crate::{output, text};
 
 /// The most keys. More would take days to load.

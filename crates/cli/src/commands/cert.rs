@@ -8,14 +8,14 @@ use dynkv_client::net::Credential;
 use dynkv_client::net::certs::{CertificateAuthority, Validity, cluster_of_ca, hosts_of};
 use dynkv_client::ring::NodeId;
 use dynkv_client::typed::parse_time;
+use dynkv_daemon::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
+use dynkv_daemon::config::NodeFile;
+use dynkv_daemon::cores::{Cores, node_ids, numbered};
 
-use crate::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
 use crate::commands::cert_client::Client;
 use crate::commands::cert_token::Token;
 use crate::commands::revoke::Revoke;
 use crate::connection::block_on;
-use crate::cores::{Cores, node_ids, numbered};
-use crate::daemon::config::NodeFile;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access, refuse_existing};

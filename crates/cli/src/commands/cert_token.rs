@@ -7,10 +7,10 @@ use clap::Args;
 use dynkv_admin::members::spec::check_address;
 use dynkv_client::net::certs::Validity;
 use dynkv_client::net::{PeerName, Role};
+use dynkv_daemon::authority::{ca_paths, load_ca};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::cert::{ROLES, note_expiry, parse_days};
-use crate::authority::{ca_paths, load_ca};
 use crate::error::CliError;
 use crate::files::{self, Access};
 use crate::typed::one_of;

@@ -6,12 +6,12 @@ use std::time::Instant;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use dynkv_admin::empty::{Emptying, Progress};
+use dynkv_daemon::signals::Stop;
 use serde_json::json;
 
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::signals::Stop;
 use crate::{json, output, text};
 
 /// Longer than any name of a bucket.

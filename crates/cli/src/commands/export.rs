@@ -7,6 +7,7 @@ use clap::Args;
 use dynkv_admin::address::check_bare;
 use dynkv_admin::snapshots::Manifest;
 use dynkv_client::proto::check_bucket_name;
+use dynkv_daemon::signals::Stop;
 use dynkv_import::{Backup, ClusterExport, Selection, export_copy};
 use indicatif::ProgressBar;
 
@@ -16,7 +17,6 @@ use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
 use crate::output;
-use crate::signals::Stop;
 
 /// Export buckets as JSON lines, for `dyn import`
 ///

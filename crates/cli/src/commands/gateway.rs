@@ -3,18 +3,18 @@
 use std::net::SocketAddr;
 
 use clap::Args;
+use dynkv_daemon::config::parse_listen;
+use dynkv_daemon::http::{Http, HttpsFiles, Listen, Upstream};
+use dynkv_daemon::reload::LOG_TARGET;
+use dynkv_daemon::signals::{Reload, Stop};
 use serde_json::json;
 
 use crate::connection::{Connection, block_on};
-use crate::daemon::config::parse_listen;
-use crate::daemon::http::{Http, HttpsFiles, Listen, Upstream};
-use crate::daemon::reload::LOG_TARGET;
 use crate::environment::with_variable;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output;
 use crate::serving::{HttpsArguments, LogOptions};
-use crate::signals::{Reload, Stop};
 
 /// Answer HTTP requests without being a node
 ///

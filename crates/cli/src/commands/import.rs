@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use dynkv_client::proto::{Outcome, check_bucket_name};
+use dynkv_daemon::signals::Stop;
 use dynkv_import::{
     Encoding, End, ImportOptions, Leased, Preview, Report, RowOptions, Tally, parse_delimiter,
     parse_encoding, parse_leased,
@@ -13,7 +14,6 @@ use serde_json::json;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::signals::Stop;
 use crate::{output, text};
 
 /// Import CSV, JSON, an export of dynkv, DynamoDB or etcd, or a folder of files

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use dynkv_daemon::hosting::folders::node_folders;
 use dynkv_node::migrate_store;
 
-use crate::daemon::hosting::folders::node_folders;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output;

@@ -8,18 +8,18 @@ use clap::{Args, Subcommand};
 use dynkv_admin::members::spec::{MemberError, check_address, split_address};
 use dynkv_admin::text::parse_size;
 use dynkv_client::ring::{Member, NodeId};
+use dynkv_daemon::DaemonError;
+use dynkv_daemon::config::{Engine, TEMPLATE, parse_listen};
+use dynkv_daemon::cores::{Cores, address_of, host_of, port_of};
+use dynkv_daemon::hosting::folders::{check_others, folder_of};
+use dynkv_daemon::hosting::{Host, HostedNode, Https, Outcome};
+use dynkv_daemon::http::HttpsFiles;
+use dynkv_daemon::reload::{NodeFiles, missing};
 use dynkv_node::{MEMORY_BYTES_MIN, NodeConfig, StartError, available_memory_bytes, convert_store};
 
 use crate::commands::migrate::Migrate;
 use crate::commands::removable::Removable;
 use crate::connection::block_on;
-use crate::cores::{Cores, address_of, host_of, port_of};
-use crate::daemon::DaemonError;
-use crate::daemon::config::{Engine, TEMPLATE, parse_listen};
-use crate::daemon::hosting::folders::{check_others, folder_of};
-use crate::daemon::hosting::{Host, HostedNode, Https, Outcome};
-use crate::daemon::http::HttpsFiles;
-use crate::daemon::reload::{NodeFiles, missing};
 use crate::environment::with_variable;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -151,7 +151,7 @@ struct Start {
     hint_bytes_max: Option<u64>,
     /// The memory that the node may use, at least 128MiB [default: the limit of its
     /// cgroup, or else the machine's memory]
-    #[arg(long, value_name = "BYTES", value_parser = crate::daemon::config::parse_memory)]
+    #[arg(long, value_name = "BYTES", value_parser = dynkv_daemon::config::parse_memory)]
     memory_bytes: Option<u64>,
     /// Memory for cached records and blocks, such as 64MiB [default: an eighth of the memory, at
     /// most 1 GiB]

@@ -11,13 +11,13 @@ use dynkv_admin::restart::{self, Verdict};
 use dynkv_client::Client;
 use dynkv_client::net::slack::slack;
 use dynkv_client::ring::NodeId;
+use dynkv_daemon::signals::FILES_CHECKED_AFTER;
 use serde_json::json;
 
 use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{answer_time, check_founded, member_ids, selected_host};
-use crate::signals::FILES_CHECKED_AFTER;
 use crate::{output, text};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

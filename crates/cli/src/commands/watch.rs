@@ -8,6 +8,7 @@ use clap::Args;
 use dynkv_admin::address::{Address, key_cell};
 use dynkv_client::proto::{COUNTER_FIELD, DEFAULT_BUCKET, check_bucket_name};
 use dynkv_client::{Cursor, Fetched, WatchEvent};
+use dynkv_daemon::signals::Stop;
 use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -15,7 +16,6 @@ use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
-use crate::signals::Stop;
 use crate::{expiry, fields, json, output, text};
 
 /// How often the cursor is saved. Each time costs a sync.

@@ -14,9 +14,18 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 const ALLOWED: &[(&str, &[&str])] = &[
     (
         "dynkv-cli",
-        &["dynkv-import", "dynkv-node", "dynkv-redis", "dynkv-http", "dynkv-admin", "dynkv-client"],
+        &[
+            "dynkv-daemon",
+            "dynkv-import",
+            "dynkv-node",
+            "dynkv-redis",
+            "dynkv-http",
+            "dynkv-admin",
+            "dynkv-client",
+        ],
     ),
     ("dynkv-import", &["dynkv-node", "dynkv-http", "dynkv-admin", "dynkv-client"]),
+    ("dynkv-daemon", &["dynkv-node", "dynkv-redis", "dynkv-http", "dynkv-admin", "dynkv-client"]),
     ("dynkv-redis", &["dynkv-http", "dynkv-admin", "dynkv-client"]),
     ("dynkv-http", &["dynkv-admin", "dynkv-client"]),
     ("dynkv-admin", &["dynkv-client"]),

@@ -83,5 +83,5 @@ fn tests_of_traces_are_in_their_step() {
     };
     let (file, tests) = ("tests/cluster/tests/processes/traces.rs", ["#[test", "#[tokio::test"]);
     assert_eq!(count(file, &tests), count(file, &["#[ignore"]), "ignore each test in {file}");
-    assert_eq!(count("crates/cli/src/daemon/traces.rs", &tests), 0, "move these to {file}");
+    assert_eq!(count("crates/daemon/src/traces.rs", &tests), 0, "move these to {file}");
 }

@@ -9,12 +9,12 @@ use dynkv_admin::problems::PARTITIONS_OF_NODE_MIN;
 use dynkv_client::proto::{self, FirstMember, StatusReply};
 use dynkv_client::ring::{Founding, FoundingId, Member, PartitionCount};
 use dynkv_client::{Client, Error};
+use dynkv_daemon::cores::{HostSpec, partitions_for};
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::{Connection, block_on};
-use crate::cores::{HostSpec, partitions_for};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::about;

@@ -12,12 +12,12 @@ use dynkv_client::ClusterFile;
 use dynkv_client::net::certs::{CertificateAuthority, Validity, hosts_of};
 use dynkv_client::net::{Identity, PeerName, Role};
 use dynkv_client::ring::Member;
+use dynkv_daemon::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
+use dynkv_daemon::config::{NodeFile, TEMPLATE};
+use dynkv_daemon::cores::{Cores, HostSpec, node_ids, partitions_for};
 use toml::Value;
 
-use crate::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
 use crate::connection::named_file;
-use crate::cores::{Cores, HostSpec, node_ids, partitions_for};
-use crate::daemon::config::{NodeFile, TEMPLATE};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};

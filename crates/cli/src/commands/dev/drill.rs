@@ -8,12 +8,12 @@ use std::io;
 use std::path::Path;
 
 use clap::{Args, Command, FromArgMatches};
+use dynkv_daemon::dev::folder::{Folder, refuse_foreign};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 use crate::commands::export::open_backup;
 use crate::commands::import::Import;
-use crate::dev::folder::{Folder, refuse_foreign};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};

@@ -3,9 +3,8 @@
 use std::net::SocketAddr;
 
 use clap::Args;
-
-use crate::daemon::config::parse_cors_origin;
-use crate::daemon::http::DevHttp;
+use dynkv_daemon::config::parse_cors_origin;
+use dynkv_daemon::http::DevHttp;
 
 /// The options of the gateway of `dyn dev`.
 #[derive(Clone, Debug, Args)]

@@ -13,6 +13,13 @@ use std::time::Instant;
 
 use clap::Args;
 use dynkv_client::ClusterFile;
+use dynkv_daemon::dev;
+use dynkv_daemon::dev::CLUSTER;
+use dynkv_daemon::dev::cluster::DevCluster;
+use dynkv_daemon::dev::folder::Folder;
+use dynkv_daemon::dev::regions::{DELAY_MS, Regions};
+use dynkv_daemon::http::{DevHttp, Http, Listen, Upstream};
+use dynkv_daemon::signals::Stop;
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -21,16 +28,10 @@ use self::drill::Drill;
 use self::http::HttpArguments;
 use self::play::Play;
 use crate::connection::{block_on, named_file};
-use crate::daemon::http::{DevHttp, Http, Listen, Upstream};
-use crate::dev::CLUSTER;
-use crate::dev::cluster::DevCluster;
-use crate::dev::folder::Folder;
-use crate::dev::regions::{DELAY_MS, Regions};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::serving::LogOptions;
-use crate::signals::Stop;
-use crate::{dev, output, text};
+use crate::{output, text};
 
 /// Run a cluster on this machine, for trying out and for development
 ///

@@ -5,13 +5,13 @@ use std::path::Path;
 use clap::Subcommand;
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterFile};
+use dynkv_daemon::dev::load::BUCKET;
+use dynkv_daemon::dev::state::{Action, NodeState, Run, State};
 use serde_json::json;
 
 use super::remote::Remote;
 use super::rest::{Rest, wait_for};
 use crate::connection::block_on;
-use crate::dev::load::BUCKET;
-use crate::dev::state::{Action, NodeState, Run, State};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::{output, text};

@@ -4,6 +4,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use dynkv_daemon::dev::folder::{http_path, shown};
+use dynkv_daemon::dev::state::{Action, State};
 use http_body_util::BodyExt;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, client::conn::http1};
@@ -11,8 +13,6 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use crate::dev::folder::{http_path, shown};
-use crate::dev::state::{Action, State};
 use crate::error::CliError;
 
 /// A running development cluster, found through its folder.

@@ -6,9 +6,9 @@ use dynkv_client::Client;
 use dynkv_client::net::slack::slack;
 use dynkv_client::proto::{DiffReply, HintsReply, StatusReply, TransfersReply};
 use dynkv_client::ring::NodeId;
+use dynkv_daemon::dev::state::State;
 use tokio::time::{Instant, sleep};
 
-use crate::dev::state::State;
 use crate::nodes::{NodeAnswer, PeerState, ask_each, peer_state};
 use crate::text;
 

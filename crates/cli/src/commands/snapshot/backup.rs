@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use clap::Args;
 use dynkv_admin::snapshots::{BackupOptions, back_up};
+use dynkv_daemon::signals::Stop;
 use tokio::time::sleep;
 
 use super::show::{fetched, with_progress};
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::signals::Stop;
 use crate::{output, revoked, text};
 
 /// Back up the whole cluster to a folder of this machine

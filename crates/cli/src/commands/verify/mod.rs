@@ -4,13 +4,13 @@ mod watch;
 
 use clap::Args;
 use dynkv_client::ring::NodeId;
+use dynkv_daemon::signals::Stop;
 
 use self::watch::Watch;
 use crate::connection::{Connection, block_on};
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{NodeAnswer, answer_time, ask_each, check_refused, selected_host};
-use crate::signals::Stop;
 use crate::text::parse_rate;
 use crate::{output, text};
 

@@ -111,7 +111,7 @@ pub(super) fn page() -> Page {
 fn add_node(page: &mut Page, mut options: Vec<Argument>) {
     page.add(NODE);
     let mut rows = Vec::new();
-    for field in members(&read("crates/cli/src/daemon/config.rs"), "struct NodeFile") {
+    for field in members(&read("crates/daemon/src/config.rs"), "struct NodeFile") {
         // The option of a list is in the singular.
         let name = field.name.replace('_', "-");
         let at = options.iter().position(|it| it.long == name || format!("{}s", it.long) == name);
@@ -131,7 +131,9 @@ fn add_node(page: &mut Page, mut options: Vec<Argument>) {
 
 /// Checks that the page has each variable that the code reads without clap.
 fn check_variables(page: &str) {
-    let sources = read_all("crates/cli/src") + &read_all("crates/client/src");
+    let sources = ["cli", "client", "daemon", "import"]
+        .map(|name| read_all(&format!("crates/{name}/src")))
+        .concat();
     let calls = sources.split("env::var").skip(1).map(|call| before(call, ")"));
     let constants = sources.split("const VARIABLE").skip(1).map(|it| between(it, "=", ";"));
     let names: Vec<_> = calls.chain(constants).flat_map(literals).collect();

@@ -6,16 +6,16 @@ use dynkv_client::net::certs::{CertificateAuthority, Validity};
 use dynkv_client::net::{Credential, PeerName};
 use dynkv_client::ring::NodeId;
 
-use crate::daemon::DaemonError;
-use crate::daemon::files::{self, Access};
+use crate::DaemonError;
+use crate::files::{self, Access};
 
 /// The files of an authority in its folder.
-pub(crate) fn ca_paths(dir: &Path) -> [PathBuf; 2] {
+pub fn ca_paths(dir: &Path) -> [PathBuf; 2] {
     [dir.join("ca.pem"), dir.join("ca.key")]
 }
 
 /// Reads the authority that `dyn cert ca` wrote to `dir`.
-pub(crate) fn load_ca(dir: &Path) -> Result<CertificateAuthority, DaemonError> {
+pub fn load_ca(dir: &Path) -> Result<CertificateAuthority, DaemonError> {
     let [cert, key] = ca_paths(dir);
     if !cert.exists() {
         let below = dir.join("ca");
@@ -33,7 +33,7 @@ pub(crate) fn load_ca(dir: &Path) -> Result<CertificateAuthority, DaemonError> {
 }
 
 /// Writes an authority to `dir`.
-pub(crate) fn save_ca(ca: &CertificateAuthority, dir: &Path) -> Result<(), DaemonError> {
+pub fn save_ca(ca: &CertificateAuthority, dir: &Path) -> Result<(), DaemonError> {
     let [cert, key] = ca_paths(dir);
     files::write(&key, ca.key_pem().as_bytes(), Access::Private)?;
     Ok(files::write(&cert, ca.cert_pem().as_bytes(), Access::Public)?)
@@ -41,7 +41,7 @@ pub(crate) fn save_ca(ca: &CertificateAuthority, dir: &Path) -> Result<(), Daemo
 
 /// Issues the certificates of the nodes `ids`, for the HTTPS names `hosts`. Returns the contents of
 /// the file of certificates and of the file of keys.
-pub(crate) fn issue_nodes(
+pub fn issue_nodes(
     ca: &CertificateAuthority,
     ids: &[NodeId],
     hosts: &[String],
@@ -57,7 +57,7 @@ pub(crate) fn issue_nodes(
 }
 
 /// The nodes in a file of certificates; none if it cannot be read.
-pub(crate) fn nodes_in(certificates: &str) -> Vec<NodeId> {
+pub fn nodes_in(certificates: &str) -> Vec<NodeId> {
     let all = Credential::read_all(certificates).unwrap_or_default();
     all.iter().filter_map(|credential| credential.name().node_id().copied()).collect()
 }

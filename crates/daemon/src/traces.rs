@@ -18,7 +18,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::FilterFn;
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::daemon::DaemonError;
+use crate::DaemonError;
 
 /// The standard variables for the address of the collector. Without them, there are no traces.
 const VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"];
@@ -58,7 +58,7 @@ where
 }
 
 /// Sends the last spans.
-pub(crate) fn stop() {
+pub fn stop() {
     if let Some(provider) = PROVIDER.get()
         && let Err(error) = provider.shutdown()
     {

@@ -1,7 +1,7 @@
 //! Runs the nodes of `dyn node start`: usually one, and several on a host with many cores.
 
 mod events;
-pub(crate) mod folders;
+pub mod folders;
 mod gateway;
 mod run;
 mod systemd;
@@ -17,16 +17,16 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
-pub(crate) use self::gateway::Https;
+pub use self::gateway::Https;
 use self::gateway::SharedGateway;
-pub(crate) use self::run::Outcome;
+pub use self::run::Outcome;
 use self::run::{End, run_once};
-use crate::daemon::DaemonError;
-use crate::daemon::block_on;
-use crate::daemon::config::{Engine, NodeFile};
-use crate::daemon::files;
-use crate::daemon::messages;
-use crate::daemon::reload::{self, NodeFiles};
+use crate::DaemonError;
+use crate::block_on;
+use crate::config::{Engine, NodeFile};
+use crate::files;
+use crate::messages;
+use crate::reload::{self, NodeFiles};
 use crate::signals::{Reload, Stop};
 use dynkv_admin::text;
 
@@ -37,16 +37,19 @@ const RETRY: Duration = Duration::from_secs(30);
 const STACK_BYTES: usize = 8 << 20;
 
 /// A node to run.
-pub(crate) struct HostedNode {
-    pub(crate) id: NodeId,
-    pub(crate) engine: Engine,
-    pub(crate) config: NodeConfig,
+pub struct HostedNode {
+    /// The id in its certificate.
+    pub id: NodeId,
+    /// Where it keeps its data.
+    pub engine: Engine,
+    /// Its share of the settings of the process.
+    pub config: NodeConfig,
     /// The member as which the node joins, if it is to join.
-    pub(crate) join: Option<Member>,
+    pub join: Option<Member>,
 }
 
 /// What the nodes of a process share.
-pub(crate) struct Host {
+pub struct Host {
     files: NodeFiles,
     read: ReadNodes,
     /// The configuration file at the start.
@@ -60,11 +63,11 @@ pub(crate) struct Host {
 }
 
 /// Reads the present settings of all nodes, and those of their gateway.
-pub(crate) type ReadNodes =
-    Box<dyn Fn() -> Result<(Vec<HostedNode>, Option<Https>), DaemonError> + Sync>;
+pub type ReadNodes = Box<dyn Fn() -> Result<(Vec<HostedNode>, Option<Https>), DaemonError> + Sync>;
 
 impl Host {
-    pub(crate) fn new(files: NodeFiles, read: ReadNodes, json: bool, https: Option<Https>) -> Host {
+    /// A host without running nodes. With `json`, it prints its events as lines of JSON.
+    pub fn new(files: NodeFiles, read: ReadNodes, json: bool, https: Option<Https>) -> Host {
         Host {
             settings: files.settings().unwrap_or_default(),
             files,
@@ -81,7 +84,7 @@ impl Host {
     ///
     /// If a node fails, all stop in order, so that a service manager starts them again. A node
     /// ends alone if it leaves the cluster, cannot join, or was added and has not served yet.
-    pub(crate) fn run(&self, nodes: Vec<HostedNode>) -> Result<Outcome, DaemonError> {
+    pub fn run(&self, nodes: Vec<HostedNode>) -> Result<Outcome, DaemonError> {
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
         systemd::expect(&ids);
         self.gateway.expect(&ids);

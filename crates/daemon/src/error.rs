@@ -11,7 +11,7 @@ use dynkv_node::StartError;
 
 /// Why nodes or a gateway cannot run, and what to do next.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DaemonError {
+pub enum DaemonError {
     /// An option or a setting is wrong.
     #[error("{0}")]
     Usage(String),

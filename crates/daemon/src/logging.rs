@@ -9,9 +9,9 @@ use tracing_subscriber::fmt::format::{Format, JsonFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
-use crate::daemon::DaemonError;
-use crate::daemon::log_repeats::{LimitRepeats, Repeats, WithRepeats};
-use crate::daemon::messages;
+use crate::DaemonError;
+use crate::log_repeats::{LimitRepeats, Repeats, WithRepeats};
+use crate::messages;
 
 /// The environment variable that holds the filter.
 const VARIABLE: &str = "DYN_LOG";
@@ -21,7 +21,7 @@ static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
 /// How log lines and messages are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum LogFormat {
+pub enum LogFormat {
     /// For people
     #[default]
     Text,
@@ -30,7 +30,7 @@ pub(crate) enum LogFormat {
 }
 
 /// Sends logs to stderr, filtered by `DYN_LOG`, or by `default` if that is unset.
-pub(crate) fn start(default: &str, format: LogFormat) -> Result<(), DaemonError> {
+pub fn start(default: &str, format: LogFormat) -> Result<(), DaemonError> {
     let filter = match variable() {
         Some(wanted) => parse(VARIABLE, &wanted)?,
         None => parse("the default", default)?,
@@ -44,7 +44,7 @@ pub(crate) fn start(default: &str, format: LogFormat) -> Result<(), DaemonError>
     #[cfg(feature = "otel")]
     let layers = {
         let mut layers = layers;
-        if let Some(traces) = crate::daemon::traces::layer::<Registry>()? {
+        if let Some(traces) = crate::traces::layer::<Registry>()? {
             layers.push(Box::new(traces));
         }
         layers

@@ -7,31 +7,31 @@ use dynkv_admin::text;
 use dynkv_client::net::Identity;
 use dynkv_node::Node;
 
-use crate::daemon::DaemonError;
-use crate::daemon::config::NodeFile;
-use crate::daemon::files;
-use crate::daemon::http::HttpsFiles;
-use crate::daemon::logging;
+use crate::DaemonError;
+use crate::config::NodeFile;
+use crate::files;
+use crate::http::HttpsFiles;
+use crate::logging;
 
 /// The target of log lines about reloads. None of them is left out as a repetition.
-pub(crate) const LOG_TARGET: &str = module_path!();
+pub const LOG_TARGET: &str = module_path!();
 
 /// The default log filter of a node.
 const FILTER: &str = "info";
 
 /// The options with the files of a node. Each takes precedence over the configuration file.
 #[derive(Clone, Debug)]
-pub(crate) struct NodeFiles {
+pub struct NodeFiles {
     /// The configuration file.
-    pub(crate) config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     /// The certificate of the cluster's CA.
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// The certificates of the nodes.
-    pub(crate) certificate: Option<PathBuf>,
+    pub certificate: Option<PathBuf>,
     /// Their private keys.
-    pub(crate) key: Option<PathBuf>,
+    pub key: Option<PathBuf>,
     /// The log filter, which also takes precedence over `DYN_LOG`.
-    pub(crate) log: Option<String>,
+    pub log: Option<String>,
 }
 
 impl NodeFiles {
@@ -42,7 +42,7 @@ impl NodeFiles {
 
     /// Reads the configuration file and the certificates, and sets what is logged. There is a
     /// certificate for each node of the process.
-    pub(crate) fn read(&self) -> Result<(NodeFile, Vec<Identity>), DaemonError> {
+    pub fn read(&self) -> Result<(NodeFile, Vec<Identity>), DaemonError> {
         let file = self.settings()?;
         let path = |option: &Option<PathBuf>, setting: &Option<PathBuf>, what: &str, flag: &str| {
             option.clone().or_else(|| setting.clone()).ok_or_else(|| missing(what, flag))
@@ -110,7 +110,7 @@ impl NodeFiles {
 }
 
 /// A setting that a node cannot do without.
-pub(crate) fn missing(what: &str, flag: &str) -> DaemonError {
+pub fn missing(what: &str, flag: &str) -> DaemonError {
     DaemonError::Usage(format!(
         "the node needs {what}: give --{flag}, or a file with --config (`dyn node config` prints one)"
     ))

@@ -11,16 +11,16 @@ use dynkv_node::MEMORY_BYTES_MIN;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
+use crate::DaemonError;
 use crate::cores::Cores;
-use crate::daemon::DaemonError;
 
 /// The commented file that `dyn node config` prints.
-pub(crate) const TEMPLATE: &str = include_str!("node.toml");
+pub const TEMPLATE: &str = include_str!("node.toml");
 
 /// Where a node keeps its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Engine {
+pub enum Engine {
     /// In the data directory
     Disk,
     /// In half of the node's memory. A restart loses all of it, like a lost disk
@@ -33,57 +33,58 @@ pub(crate) enum Engine {
 /// comments, and "no" for a field without one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct NodeFile {
+#[allow(missing_docs, reason = "the template describes each setting")]
+pub struct NodeFile {
     #[serde(default, deserialize_with = "deserialize_place")]
-    pub(crate) data_dir: Option<PathBuf>,
-    pub(crate) engine: Option<Engine>,
+    pub data_dir: Option<PathBuf>,
+    pub engine: Option<Engine>,
     #[serde(default, deserialize_with = "deserialize_listen")]
-    pub(crate) listen: Option<SocketAddr>,
-    pub(crate) advertise: Option<String>,
+    pub listen: Option<SocketAddr>,
+    pub advertise: Option<String>,
     #[serde(default)]
-    pub(crate) seeds: Vec<String>,
+    pub seeds: Vec<String>,
     /// A reload applies it.
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// A reload applies it.
-    pub(crate) certificate: Option<PathBuf>,
+    pub certificate: Option<PathBuf>,
     /// A reload applies it.
-    pub(crate) key: Option<PathBuf>,
-    pub(crate) cores: Option<Cores>,
+    pub key: Option<PathBuf>,
+    pub cores: Option<Cores>,
     #[serde(default, deserialize_with = "deserialize_listen")]
-    pub(crate) http: Option<SocketAddr>,
+    pub http: Option<SocketAddr>,
     /// A reload reads the file again, but keeps its path.
-    pub(crate) http_certificate: Option<PathBuf>,
+    pub http_certificate: Option<PathBuf>,
     /// A reload reads the file again, but keeps its path.
-    pub(crate) http_key: Option<PathBuf>,
-    pub(crate) http_threads: Option<std::num::NonZeroU8>,
-    pub(crate) http_connections_max: Option<std::num::NonZeroU16>,
+    pub http_key: Option<PathBuf>,
+    pub http_threads: Option<std::num::NonZeroU8>,
+    pub http_connections_max: Option<std::num::NonZeroU16>,
     #[serde(default, deserialize_with = "deserialize_listen")]
-    pub(crate) redis: Option<SocketAddr>,
+    pub redis: Option<SocketAddr>,
     #[serde(default)]
-    pub(crate) redis_overlap: bool,
+    pub redis_overlap: bool,
     #[serde(default)]
-    pub(crate) join: bool,
+    pub join: bool,
     #[serde(default, deserialize_with = "deserialize_origins")]
-    pub(crate) cors_origins: Vec<String>,
-    pub(crate) zone: Option<String>,
-    pub(crate) host: Option<String>,
+    pub cors_origins: Vec<String>,
+    pub zone: Option<String>,
+    pub host: Option<String>,
     #[serde(default, deserialize_with = "deserialize_weight")]
-    pub(crate) weight: Option<u32>,
+    pub weight: Option<u32>,
     #[serde(default, deserialize_with = "deserialize_size")]
-    pub(crate) hint_bytes_max: Option<u64>,
+    pub hint_bytes_max: Option<u64>,
     #[serde(default, deserialize_with = "deserialize_memory")]
-    pub(crate) memory_bytes: Option<u64>,
+    pub memory_bytes: Option<u64>,
     #[serde(default, deserialize_with = "deserialize_size")]
-    pub(crate) cache_bytes: Option<u64>,
+    pub cache_bytes: Option<u64>,
     #[serde(default, deserialize_with = "deserialize_percent")]
-    pub(crate) background_share: Option<u8>,
+    pub background_share: Option<u8>,
     /// A reload applies it.
-    pub(crate) log: Option<String>,
+    pub log: Option<String>,
 }
 
 impl NodeFile {
     /// Reads the file at `path`. Relative paths in it start at its folder.
-    pub(crate) fn load(path: &Path) -> Result<NodeFile, DaemonError> {
+    pub fn load(path: &Path) -> Result<NodeFile, DaemonError> {
         let shown = path.display();
         let text = dynkv_client::text_file::read(path).map_err(|source| DaemonError::Usage(format!(
             "cannot read the configuration file {shown} ({source}): give the path of node.toml, which `dyn cluster init` writes into the folder of each host. `dyn node config` prints a template"
@@ -133,7 +134,7 @@ impl NodeFile {
 }
 
 /// Reads the address of `--listen`.
-pub(crate) fn parse_listen(text: &str) -> Result<SocketAddr, String> {
+pub fn parse_listen(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| {
         "write an IP address and a port, for example 127.0.0.1:7401; a host name belongs in `advertise`".into()
     })
@@ -170,7 +171,7 @@ fn deserialize_size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option
 }
 
 /// Refuses a path at which files would be created where no user expects them.
-pub(crate) fn check_place(path: PathBuf) -> Result<PathBuf, &'static str> {
+pub fn check_place(path: PathBuf) -> Result<PathBuf, &'static str> {
     match path.to_string_lossy() {
         text if text.trim().is_empty() => Err("the path is empty: name a folder, or write \".\""),
         text if text.starts_with('~') => Err(
@@ -188,7 +189,7 @@ fn deserialize_place<'de, D: Deserializer<'de>>(
 }
 
 /// Reads the size of `--memory-bytes`.
-pub(crate) fn parse_memory(text: &str) -> Result<u64, String> {
+pub fn parse_memory(text: &str) -> Result<u64, String> {
     check_memory(parse_size(text)?)
 }
 
@@ -204,7 +205,7 @@ fn check_memory(bytes: u64) -> Result<u64, String> {
 }
 
 /// Reads an origin, and writes it as browsers send it.
-pub(crate) fn parse_cors_origin(text: &str) -> Result<String, &'static str> {
+pub fn parse_cors_origin(text: &str) -> Result<String, &'static str> {
     let origin = text.trim_end_matches('/').to_ascii_lowercase();
     let is_host = |host: &str| {
         host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte))

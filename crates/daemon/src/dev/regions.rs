@@ -11,18 +11,18 @@ use dynkv_client::ring::{self, Layout, Member, NodeId};
 use dynkv_client::{Client, ClusterFile};
 use serde::{Deserialize, Serialize};
 
-use crate::daemon::DaemonError;
-use crate::daemon::messages;
+use crate::DaemonError;
+use crate::messages;
 
 /// A datagram between two regions takes this long.
-pub(crate) const DELAY_MS: u64 = 40;
+pub const DELAY_MS: u64 = 40;
 
 const ZONES: [char; 3] = ['a', 'b', 'c'];
 
 /// The names of the regions: none, or two to five.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct Regions(Vec<NodeId>);
+pub struct Regions(Vec<NodeId>);
 
 impl FromStr for Regions {
     type Err = &'static str;
@@ -61,7 +61,8 @@ fn number(node: &NodeId) -> Option<usize> {
 }
 
 impl Regions {
-    pub(crate) fn names(&self) -> &[NodeId] {
+    /// The names, in the order in which the user gave them.
+    pub fn names(&self) -> &[NodeId] {
         &self.0
     }
 
@@ -70,7 +71,8 @@ impl Regions {
         (self.0.len().max(1) * ZONES.len()) as u8
     }
 
-    pub(crate) fn of(&self, node: NodeId) -> Option<NodeId> {
+    /// The region of `node`; `None` in a cluster without regions.
+    pub fn of(&self, node: NodeId) -> Option<NodeId> {
         let turn = number(&node)?.checked_sub(1)? / ZONES.len();
         Some(self.0[turn.checked_rem(self.0.len())?])
     }

@@ -7,7 +7,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval};
 
 /// The bucket that the load uses.
-pub(crate) const BUCKET: &str = "load";
+pub const BUCKET: &str = "load";
 
 const KEYS: u64 = 200;
 

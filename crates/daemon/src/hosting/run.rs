@@ -10,9 +10,9 @@ use tokio::time::sleep;
 
 use super::events::Events;
 use super::{Host, HostedNode};
-use crate::daemon::DaemonError;
-use crate::daemon::config::Engine;
-use crate::daemon::messages;
+use crate::DaemonError;
+use crate::config::Engine;
+use crate::messages;
 use crate::signals::{Reload, Stop};
 
 /// A node that does not serve after this time says what it waits for. Nodes gossip every second, so
@@ -34,7 +34,7 @@ enum RunEnd {
 
 /// How a process has ended without an error. Of its nodes, the last of these counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     /// The nodes have stopped in order, or have left the cluster.
     Stopped,
     /// A node was removed, or its id had left before the start.

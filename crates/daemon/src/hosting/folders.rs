@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use dynkv_admin::text;
 use dynkv_client::ring::NodeId;
 
+use crate::DaemonError;
 use crate::cores::host_of;
-use crate::daemon::DaemonError;
 
 /// The folder of the node `id`. `all` are the nodes of the process.
-pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBuf, DaemonError> {
+pub fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBuf, DaemonError> {
     let own = dir.join(id.as_str());
     let is_at_top = match owner(dir) {
         Some(owner) => owner == id,
@@ -43,7 +43,7 @@ pub(crate) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBu
 
 /// The folders of all nodes that have data in `dir`. Without any, it is `dir`, so that opening it
 /// gives the error.
-pub(crate) fn node_folders(dir: &Path) -> Vec<PathBuf> {
+pub fn node_folders(dir: &Path) -> Vec<PathBuf> {
     let inner = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     // A folder with another name is a copy, which no node uses.
     let is_used = |folder: &PathBuf| owner(folder).is_some_and(|id| folder.ends_with(id.as_str()));
@@ -75,7 +75,7 @@ fn later_folder(dir: &Path, folder: &Path, id: NodeId) -> Option<PathBuf> {
 ///
 /// Refuses the directory of another host. The nodes `all` may run elsewhere, and would count as
 /// lost disks here. A single node makes this check itself.
-pub(crate) fn check_others(dir: &Path, all: &[NodeId]) -> Result<(), DaemonError> {
+pub fn check_others(dir: &Path, all: &[NodeId]) -> Result<(), DaemonError> {
     let folders = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let folders = folders.chain((all.len() > 1).then(|| dir.into()));
     let (own, others): (BTreeSet<NodeId>, BTreeSet<NodeId>) =

@@ -16,8 +16,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::faults;
 use super::state::{Run, SharedState};
-use crate::daemon::DaemonError;
-use crate::daemon::messages;
+use crate::DaemonError;
+use crate::messages;
 
 /// A running node. It has its own thread and runtime, as a process of its own would: a node is
 /// fastest on one thread.
@@ -173,7 +173,8 @@ impl Host {
     }
 }
 
-pub(crate) fn stopped(node: NodeId) -> DaemonError {
+/// The error for a node that has ended by itself.
+pub fn stopped(node: NodeId) -> DaemonError {
     DaemonError::Refused(format!(
         "node {node} has stopped unexpectedly: see the log above, or set DYN_LOG=debug and start again"
     ))

@@ -12,28 +12,37 @@ use super::regions::{DELAY_MS, Regions};
 
 /// The processes of a development cluster, and their faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct State {
+pub struct State {
     /// In the order of their numbers.
-    pub(crate) nodes: Vec<NodeState>,
-    pub(crate) cuts: Vec<Cut>,
-    pub(crate) slow: Vec<Slow>,
-    pub(crate) load: Option<Load>,
+    pub nodes: Vec<NodeState>,
+    /// The connections that are cut.
+    pub cuts: Vec<Cut>,
+    /// The nodes that are delayed.
+    pub slow: Vec<Slow>,
+    /// The load, while there is one.
+    pub load: Option<Load>,
     /// The folder of the cluster.
-    pub(crate) dir: String,
+    pub dir: String,
 }
 
+/// One node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NodeState {
-    pub(crate) node: NodeId,
-    pub(crate) state: Run,
+pub struct NodeState {
+    /// The id of the node.
+    pub node: NodeId,
+    /// Whether it runs.
+    pub state: Run,
     /// The latest address, if the node does not run.
-    pub(crate) address: SocketAddr,
+    pub address: SocketAddr,
 }
 
+/// Whether a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Run {
+pub enum Run {
+    /// The node works.
     Running,
+    /// The node has crashed, or was stopped.
     Stopped,
     /// The node exists, but does nothing, like a process after SIGSTOP.
     Paused,
@@ -41,29 +50,34 @@ pub(crate) enum Run {
 
 /// Datagrams from one node to another are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Cut {
-    pub(crate) from: NodeId,
-    pub(crate) to: NodeId,
+pub struct Cut {
+    /// The sender.
+    pub from: NodeId,
+    /// The receiver.
+    pub to: NodeId,
 }
 
 /// Datagrams that a node sends are late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Slow {
-    pub(crate) node: NodeId,
-    pub(crate) by_ms: u64,
+pub struct Slow {
+    /// The id of the node.
+    pub node: NodeId,
+    /// The delay of each datagram.
+    pub by_ms: u64,
 }
 
 /// The load that `dyn dev load` makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Load {
-    pub(crate) per_second: u32,
+pub struct Load {
+    /// The requests in each second.
+    pub per_second: u32,
 }
 
 /// An action of the user on the cluster: a subcommand of `dyn dev`, and a request to `/v1/dev`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase")]
 #[allow(missing_docs, reason = "the help of `dyn dev` describes each action with its arguments")]
-pub(crate) enum Action {
+pub enum Action {
     Stop {
         node: NodeId,
         #[serde(default)]
@@ -96,17 +110,18 @@ pub(crate) enum Action {
 }
 
 impl State {
-    pub(crate) fn node(&self, node: NodeId) -> Option<&NodeState> {
+    /// The node with this id.
+    pub fn node(&self, node: NodeId) -> Option<&NodeState> {
         self.nodes.iter().find(|known| known.node == node)
     }
 
     /// The nodes that run and are not paused.
-    pub(crate) fn running(&self) -> impl Iterator<Item = NodeId> {
+    pub fn running(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().filter(|node| node.state == Run::Running).map(|node| node.node)
     }
 
     /// Whether datagrams between two nodes are lost, in one direction at least.
-    pub(crate) fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
+    pub fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
         [(one, other), (other, one)].iter().any(|&(from, to)| self.cuts.contains(&Cut { from, to }))
     }
 }

@@ -9,7 +9,7 @@ use dynkv_client::text_file;
 
 /// Who may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Access {
+pub enum Access {
     /// Its owner only (on Unix).
     Private,
     /// Every user that the umask allows.
@@ -24,7 +24,7 @@ const LINKS_MAX: usize = 40;
 /// With the usual umask, the shell's `>` creates a file that every user can read. A file that only
 /// a group can read was set up on purpose, and keeps its mode.
 #[cfg(unix)]
-pub(crate) fn protect_redirected(file: &fs::File, access: Access) -> io::Result<()> {
+pub fn protect_redirected(file: &fs::File, access: Access) -> io::Result<()> {
     use std::os::unix::fs::PermissionsExt;
     let metadata = file.metadata()?;
     let is_open_to_all = metadata.permissions().mode() & 0o004 != 0;
@@ -37,7 +37,7 @@ pub(crate) fn protect_redirected(file: &fs::File, access: Access) -> io::Result<
 /// Writes a whole file durably, or leaves the old one. Creates missing folders, follows links, and
 /// writes into devices and pipes. An existing file keeps its owner. Unless it is private, it also
 /// keeps its group, mode, ACL and hard links.
-pub(crate) fn write(path: &Path, bytes: &[u8], access: Access) -> Result<(), AdminError> {
+pub fn write(path: &Path, bytes: &[u8], access: Access) -> Result<(), AdminError> {
     write_io(path, bytes, access).map_err(AdminError::file("write", path))
 }
 
@@ -204,7 +204,7 @@ fn sync(file: &fs::File) -> io::Result<()> {
 }
 
 /// Reads a text file.
-pub(crate) fn read_text(path: &Path) -> Result<String, AdminError> {
+pub fn read_text(path: &Path) -> Result<String, AdminError> {
     text_file::read(path).map_err(AdminError::file("read", path))
 }
 

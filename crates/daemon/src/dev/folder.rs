@@ -25,9 +25,9 @@ use serde::{Deserialize, Serialize};
 
 use super::CLUSTER;
 use super::regions::Regions;
+use crate::DaemonError;
 use crate::authority::{load_ca, save_ca};
-use crate::daemon::DaemonError;
-use crate::daemon::files::{self, Access};
+use crate::files::{self, Access};
 
 /// The most nodes: each has two threads, and this is one machine.
 pub(crate) const NODES_MAX: u8 = 16;
@@ -37,7 +37,7 @@ const RENEW_BEFORE: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// The folder of a development cluster, locked by this process.
 #[derive(Debug)]
-pub(crate) struct Folder {
+pub struct Folder {
     path: PathBuf,
     nodes: u8,
     pub(crate) regions: Regions,
@@ -57,7 +57,7 @@ struct DevFile {
 impl Folder {
     /// Opens the folder at `path`, or creates it for `nodes` nodes. An existing folder keeps its
     /// number of nodes and its regions, and others are refused.
-    pub(crate) fn open(
+    pub fn open(
         path: &Path,
         nodes: Option<u8>,
         regions: Option<Regions>,
@@ -260,12 +260,12 @@ fn node_id(number: u8) -> NodeId {
 }
 
 /// The file that says where the cluster of a folder answers HTTP.
-pub(crate) fn http_path(folder: &Path) -> PathBuf {
+pub fn http_path(folder: &Path) -> PathBuf {
     folder.join("dev.http")
 }
 
 /// A folder under one name, whatever path leads to it.
-pub(crate) fn shown(folder: &Path) -> String {
+pub fn shown(folder: &Path) -> String {
     fs::canonicalize(folder).unwrap_or_else(|_| folder.to_owned()).display().to_string()
 }
 
@@ -274,7 +274,7 @@ fn expires_soon(identity: &Identity) -> bool {
 }
 
 /// Refuses a folder that holds other files, so that a mistyped path does no harm.
-pub(crate) fn refuse_foreign(path: &Path) -> Result<(), DaemonError> {
+pub fn refuse_foreign(path: &Path) -> Result<(), DaemonError> {
     let entries = fs::read_dir(path).map_err(AdminError::file("read the folder", path))?;
     for entry in entries {
         let name = entry.map_err(AdminError::file("read the folder", path))?.file_name();

@@ -16,9 +16,9 @@ use dynkv_redis::Redis;
 use tokio::runtime;
 use tokio::sync::oneshot;
 
-use crate::daemon::DaemonError;
-use crate::daemon::config::NodeFile;
-use crate::daemon::files;
+use crate::DaemonError;
+use crate::config::NodeFile;
+use crate::files;
 
 /// The port of the gateway of `dyn dev`.
 const DEV_PORT: u16 = 7480;
@@ -38,26 +38,26 @@ const THREADS_DEFAULT_MAX: usize = 16;
 
 /// The options of a gateway with TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct HttpsFiles {
+pub struct HttpsFiles {
     /// The certificate for HTTPS, instead of that with which the process reaches the cluster.
-    pub(crate) http_certificate: Option<PathBuf>,
+    pub http_certificate: Option<PathBuf>,
     /// The private key of that certificate.
-    pub(crate) http_key: Option<PathBuf>,
+    pub http_key: Option<PathBuf>,
     /// The origins whose pages may call HTTP from a browser.
-    pub(crate) cors_origin: Vec<String>,
+    pub cors_origin: Vec<String>,
     /// The threads that answer requests.
-    pub(crate) http_threads: Option<NonZeroU8>,
+    pub http_threads: Option<NonZeroU8>,
     /// The connections that are served at once.
-    pub(crate) http_connections_max: Option<NonZeroU16>,
+    pub http_connections_max: Option<NonZeroU16>,
     /// The address for Redis clients.
-    pub(crate) redis: Option<SocketAddr>,
+    pub redis: Option<SocketAddr>,
     /// Whether the commands of one Redis connection may overlap.
-    pub(crate) redis_overlap: bool,
+    pub redis_overlap: bool,
 }
 
 impl HttpsFiles {
     /// These files, or those of a node's configuration.
-    pub(crate) fn or(mut self, file: &NodeFile) -> HttpsFiles {
+    pub fn or(mut self, file: &NodeFile) -> HttpsFiles {
         if self.cors_origin.is_empty() {
             self.cors_origin.clone_from(&file.cors_origins);
         }
@@ -75,7 +75,8 @@ impl HttpsFiles {
         }
     }
 
-    pub(crate) fn paths(&self) -> impl Iterator<Item = PathBuf> {
+    /// The files that a reload reads.
+    pub fn paths(&self) -> impl Iterator<Item = PathBuf> {
         self.http_certificate.iter().chain(&self.http_key).cloned()
     }
 
@@ -102,24 +103,24 @@ impl HttpsFiles {
 
 /// The options of the gateway of `dyn dev`.
 #[derive(Clone, Debug)]
-pub(crate) struct DevHttp {
+pub struct DevHttp {
     /// The port for HTTP, instead of the first free one from 7480 on.
-    pub(crate) http_port: Option<u16>,
+    pub http_port: Option<u16>,
     /// The address for Redis clients.
-    pub(crate) redis: Option<SocketAddr>,
+    pub redis: Option<SocketAddr>,
     /// Whether the commands of one Redis connection may overlap.
-    pub(crate) redis_overlap: bool,
+    pub redis_overlap: bool,
     /// The addresses of proxies in front of the console.
-    pub(crate) allow_origin: Vec<String>,
+    pub allow_origin: Vec<String>,
     /// The origins whose pages may call HTTP from a browser.
-    pub(crate) cors_origin: Vec<String>,
+    pub cors_origin: Vec<String>,
     /// Whether the ports refuse the other users of this machine.
-    pub(crate) is_private: bool,
+    pub is_private: bool,
 }
 
 impl DevHttp {
     /// The options of a further gateway.
-    pub(crate) fn at_next_port(self) -> DevHttp {
+    pub fn at_next_port(self) -> DevHttp {
         let next = |port: u16| if port == 0 { 0 } else { port.wrapping_add(1) };
         let redis = self.redis.map(|it| SocketAddr::new(it.ip(), next(it.port())));
         DevHttp { http_port: self.http_port.map(next), redis, ..self }
@@ -127,12 +128,17 @@ impl DevHttp {
 }
 
 /// How the gateway reaches the cluster.
-pub(crate) enum Upstream {
+pub enum Upstream {
     /// As the client of a cluster file.
     File(ClusterFile),
     /// As a node in whose process it runs, or as the client of `dyn dev`. The nodes of the process
     /// get its requests in memory.
-    Node { identity: Identity, seeds: Vec<String> },
+    Node {
+        /// The certificate with which the gateway connects.
+        identity: Identity,
+        /// The addresses of some nodes.
+        seeds: Vec<String>,
+    },
 }
 
 impl Upstream {
@@ -173,7 +179,7 @@ impl Upstream {
 }
 
 /// Where the gateway listens.
-pub(crate) enum Listen {
+pub enum Listen {
     /// For programs on this machine, without TLS: at port 7480 or the next free one.
     Dev(Playground, DevHttp),
     /// With TLS.
@@ -247,9 +253,11 @@ fn not_bound(
 }
 
 /// A running gateway. It has its own threads, so that it and the nodes do not delay each other.
-pub(crate) struct Http {
-    pub(crate) address: SocketAddr,
-    pub(crate) redis: Option<SocketAddr>,
+pub struct Http {
+    /// Where it answers HTTP.
+    pub address: SocketAddr,
+    /// Where it answers Redis clients, if it does.
+    pub redis: Option<SocketAddr>,
     gateway: Gateway,
     certificates: Option<Certificates>,
     stop: oneshot::Sender<()>,
@@ -258,7 +266,7 @@ pub(crate) struct Http {
 
 impl Http {
     /// Connects to the cluster and listens. `nodes` run in this process.
-    pub(crate) async fn start(
+    pub async fn start(
         listen: Listen,
         upstream: Upstream,
         nodes: Vec<NodeId>,
@@ -323,11 +331,7 @@ impl Http {
 
     /// Takes over renewed certificates without closing the port or a connection. If `files` cannot
     /// be used, HTTPS stays as it is.
-    pub(crate) fn reload(
-        &self,
-        files: &HttpsFiles,
-        upstream: &Upstream,
-    ) -> Result<(), DaemonError> {
+    pub fn reload(&self, files: &HttpsFiles, upstream: &Upstream) -> Result<(), DaemonError> {
         // First: the old certificate may be about to be revoked, whatever is wrong with `files`.
         let client = self.gateway.client();
         match upstream {
@@ -356,13 +360,13 @@ impl Http {
     }
 
     /// Answers the requests in progress, and stops.
-    pub(crate) async fn stop(self) {
+    pub async fn stop(self) {
         drop(self.stop);
         let _ = self.stopped.await;
     }
 
     /// Resolves when the gateway has ended by itself, which is a bug.
-    pub(crate) async fn ended(&mut self) {
+    pub async fn ended(&mut self) {
         let _ = (&mut self.stopped).await;
     }
 }

@@ -10,11 +10,11 @@ use dynkv_client::ring::NodeId;
 use dynkv_node::Node;
 use parking_lot::Mutex;
 
-use crate::daemon::DaemonError;
-use crate::daemon::http::{Http, HttpsFiles, Listen, Upstream};
+use crate::DaemonError;
+use crate::http::{Http, HttpsFiles, Listen, Upstream};
 
 /// Where to answer HTTP requests, and with which certificate.
-pub(crate) type Https = (SocketAddr, HttpsFiles);
+pub type Https = (SocketAddr, HttpsFiles);
 
 pub(super) struct SharedGateway {
     https: Option<Https>,

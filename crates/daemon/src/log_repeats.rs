@@ -15,7 +15,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::{Context, Filter};
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::daemon::reload;
+use crate::reload;
 
 /// How often the same message is printed in each period. Its fields may differ.
 const LINES_MAX: u32 = 3;

@@ -4,10 +4,10 @@ use std::pin::Pin;
 
 use tokio::runtime;
 
-use crate::daemon::DaemonError;
+use crate::DaemonError;
 
 /// Runs `future` on a current-thread runtime, the cheapest kind for a command that mostly waits.
-pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> Result<T, DaemonError> {
+pub fn block_on<T>(future: impl Future<Output = T>) -> Result<T, DaemonError> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| {
         DaemonError::Refused(format!(

@@ -22,7 +22,7 @@ use super::host::Host;
 use super::load::RunningLoad;
 use super::regions::Regions;
 use super::state::{Action, Cut, Load, Run, SharedState, Slow, State};
-use crate::daemon::DaemonError;
+use crate::DaemonError;
 
 /// The longest delay. Nodes give up connecting after two seconds.
 const SLOW_MS_MAX: u64 = 1000;
@@ -31,7 +31,7 @@ const SLOW_MS_MAX: u64 = 1000;
 const LOAD_MAX: u32 = 1000;
 
 /// A cluster whose nodes run in this process.
-pub(crate) struct DevCluster {
+pub struct DevCluster {
     shared: Arc<SharedState>,
     /// Locked while something starts or stops.
     nodes: Mutex<Nodes>,
@@ -51,7 +51,7 @@ struct Nodes {
 
 impl DevCluster {
     /// A cluster without running nodes. `ended` gets the id of a node that ends by itself.
-    pub(crate) fn new(
+    pub fn new(
         folder: Folder,
         port: Option<u16>,
         ended: mpsc::UnboundedSender<NodeId>,
@@ -71,7 +71,7 @@ impl DevCluster {
     }
 
     /// Starts all nodes, and founds the cluster at the first run. Returns when all of them serve.
-    pub(crate) async fn start(&self) -> Result<ClusterFile, DaemonError> {
+    pub async fn start(&self) -> Result<ClusterFile, DaemonError> {
         let mut nodes = self.nodes.lock().await;
         for node in nodes.folder.ids() {
             nodes.start_host(node).await?;
@@ -103,16 +103,18 @@ impl DevCluster {
         Ok(file)
     }
 
-    pub(crate) fn regions(&self) -> &Regions {
+    /// The regions of the cluster, which may be none.
+    pub fn regions(&self) -> &Regions {
         &self.shared.regions
     }
 
-    pub(crate) fn state(&self) -> State {
+    /// The nodes and their faults at this moment.
+    pub fn state(&self) -> State {
         self.shared.get()
     }
 
     /// The answers to `/v1/dev`.
-    pub(crate) fn playground(self: &Arc<Self>) -> Playground {
+    pub fn playground(self: &Arc<Self>) -> Playground {
         let cluster = self.clone();
         Playground::new(move |action| {
             let cluster = cluster.clone();
@@ -128,7 +130,7 @@ impl DevCluster {
     }
 
     /// Writes down where the gateway answers, so that `dyn dev` in another shell finds it.
-    pub(crate) async fn announce(&self, http: SocketAddr) -> Result<(), DaemonError> {
+    pub async fn announce(&self, http: SocketAddr) -> Result<(), DaemonError> {
         self.nodes.lock().await.folder.announce(http)
     }
 
@@ -139,7 +141,7 @@ impl DevCluster {
     }
 
     /// Shuts down all nodes in order, and keeps their data.
-    pub(crate) async fn stop(&self) {
+    pub async fn stop(&self) {
         let mut nodes = self.nodes.lock().await;
         nodes.folder.withdraw();
         nodes.load = None;

@@ -6,7 +6,7 @@ use dynkv_admin::members::spec::{MemberSpec, split_address};
 use dynkv_admin::problems::PARTITIONS_OF_NODE_MIN;
 use dynkv_client::ring::{Member, NodeId, PartitionCount};
 
-use crate::daemon::DaemonError;
+use crate::DaemonError;
 
 /// The most nodes of one process.
 const NODES_MAX: usize = 64;
@@ -14,11 +14,11 @@ const NODES_MAX: usize = 64;
 /// The number of cores of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Cores(pub(crate) std::num::NonZeroU16);
+pub struct Cores(pub std::num::NonZeroU16);
 
 impl Cores {
     /// One node for every two cores: a node has a thread for requests and one for its store.
-    pub(crate) fn nodes(self) -> usize {
+    pub fn nodes(self) -> usize {
         usize::from(self.0.get() / 2).clamp(1, NODES_MAX)
     }
 }
@@ -32,26 +32,26 @@ impl FromStr for Cores {
 }
 
 /// The partitions for a new cluster of `nodes`, which leave it room to grow tenfold.
-pub(crate) fn partitions_for(nodes: usize) -> PartitionCount {
+pub fn partitions_for(nodes: usize) -> PartitionCount {
     let count = (nodes * 10 * PARTITIONS_OF_NODE_MIN).next_power_of_two().clamp(256, 1 << 16);
     PartitionCount::new(count as u32).unwrap_or(PartitionCount::MAX)
 }
 
 /// The id of the node with this number on `host`, such as `db1-2`.
-pub(crate) fn numbered(host: NodeId, number: usize) -> Result<NodeId, DaemonError> {
+pub fn numbered(host: NodeId, number: usize) -> Result<NodeId, DaemonError> {
     format!("{host}-{number}").parse().map_err(|_| {
         DaemonError::Usage(format!("{host} is too long for the ids of its nodes: use a shorter id"))
     })
 }
 
 /// The host after which the nodes `ids` are named, if they are `db1`, `db1-2` and so on.
-pub(crate) fn host_of(ids: &[NodeId]) -> Option<&NodeId> {
+pub fn host_of(ids: &[NodeId]) -> Option<&NodeId> {
     let [first, second, ..] = ids else { return None };
     numbered(*first, 2).is_ok_and(|id| id == *second).then_some(first)
 }
 
 /// The ids of `count` nodes of `host`. They begin with those that it has.
-pub(crate) fn node_ids(
+pub fn node_ids(
     host: NodeId,
     present: &[NodeId],
     count: usize,
@@ -65,7 +65,7 @@ pub(crate) fn node_ids(
 }
 
 /// The port of the node with this index, if the first node has `first`.
-pub(crate) fn port_of(first: u16, index: usize) -> Result<u16, DaemonError> {
+pub fn port_of(first: u16, index: usize) -> Result<u16, DaemonError> {
     u16::try_from(usize::from(first) + index).map_err(|_| {
         DaemonError::Usage(format!(
             "the nodes of a host need consecutive ports: choose a lower first port than {first}"
@@ -74,16 +74,18 @@ pub(crate) fn port_of(first: u16, index: usize) -> Result<u16, DaemonError> {
 }
 
 /// The address of the node with this index, if the first node has `first`.
-pub(crate) fn address_of(first: &str, index: usize) -> Result<String, DaemonError> {
+pub fn address_of(first: &str, index: usize) -> Result<String, DaemonError> {
     let (host, port) = split_address(first);
     Ok(format!("{host}:{}", port_of(port, index)?))
 }
 
 /// The first node of a host, and the host's cores: a [`MemberSpec`] with the option `cores=C`.
 #[derive(Clone, Debug)]
-pub(crate) struct HostSpec {
-    pub(crate) first: MemberSpec,
-    pub(crate) cores: Option<Cores>,
+pub struct HostSpec {
+    /// The first node, after which the others are named.
+    pub first: MemberSpec,
+    /// The cores of the host, if they are given.
+    pub cores: Option<Cores>,
 }
 
 impl FromStr for HostSpec {
@@ -102,12 +104,13 @@ impl FromStr for HostSpec {
 }
 
 impl HostSpec {
-    pub(crate) fn nodes(&self) -> usize {
+    /// The number of nodes of the host.
+    pub fn nodes(&self) -> usize {
         self.cores.map_or(1, Cores::nodes)
     }
 
     /// All nodes of the host.
-    pub(crate) fn members(&self) -> Result<Vec<MemberSpec>, DaemonError> {
+    pub fn members(&self) -> Result<Vec<MemberSpec>, DaemonError> {
         let mut first = self.first.member.clone();
         if self.nodes() > 1 && first.host.is_empty() {
             first.host = first.id.to_string();

@@ -18,7 +18,7 @@ pub(crate) fn write_messages_as_json() {
 
 /// Writes a message to stderr, in one piece: several commands may share a terminal. A closed stderr
 /// is no reason to fail.
-pub(crate) fn note(text: impl fmt::Display) {
+pub fn note(text: impl fmt::Display) {
     match MESSAGES_ARE_JSON.load(Ordering::Relaxed) {
         true => json_message("INFO", &text.to_string()),
         false => message(text),
@@ -36,7 +36,7 @@ fn json_message(level: &str, text: &str) {
 }
 
 /// Writes an error on one line.
-pub(crate) fn error(error: &impl fmt::Display) {
+pub fn error(error: &impl fmt::Display) {
     let text = one_line(&error.to_string());
     if MESSAGES_ARE_JSON.load(Ordering::Relaxed) {
         json_message("ERROR", &text);
@@ -53,7 +53,7 @@ pub(crate) fn colours() -> bool {
 }
 
 /// Whether stdout shows colours.
-pub(crate) fn stdout_colours() -> bool {
+pub fn stdout_colours() -> bool {
     io::stdout().is_terminal() && may_colour()
 }
 

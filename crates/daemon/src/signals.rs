@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use crate::daemon::DaemonError;
+use crate::DaemonError;
 
 /// A signal that follows another one within this time is the same one: `timeout`, `npm` and others
 /// pass on a signal that the terminal or they themselves have sent to the whole process group.
@@ -28,7 +28,7 @@ static ENDS_ON_SIGNAL: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(tru
 /// The kernel drops a signal for process 1 unless that process has a handler for it. The exit codes
 /// are those that a shell reports for these signals: 130 and 143.
 #[cfg(unix)]
-pub(crate) fn restore_defaults_in_container() {
+pub fn restore_defaults_in_container() {
     use signal_hook::consts::{SIGINT, SIGTERM};
     use signal_hook::flag::register_conditional_shutdown;
     if std::process::id() != 1 {
@@ -44,7 +44,7 @@ pub(crate) fn restore_defaults_in_container() {
 ///
 /// SIGHUP keeps its usual effect: it ends the process, unless `nohup` protects it. Only nodes and
 /// gateways handle it; see [`Reload`].
-pub(crate) struct Stop {
+pub struct Stop {
     #[cfg(unix)]
     terminate: tokio::signal::unix::Signal,
     #[cfg(unix)]
@@ -58,7 +58,7 @@ pub(crate) struct Stop {
 impl Stop {
     /// Takes over the signals: from now on they do not end the process.
     #[cfg(unix)]
-    pub(crate) fn listen() -> Result<Stop, DaemonError> {
+    pub fn listen() -> Result<Stop, DaemonError> {
         use tokio::signal::unix::SignalKind;
         let terminate = listen(SignalKind::terminate())?;
         let interrupt = listen(SignalKind::interrupt())?;
@@ -69,7 +69,7 @@ impl Stop {
 
     /// Takes over Ctrl-C: from now on it does not end the process.
     #[cfg(not(unix))]
-    pub(crate) fn listen() -> Result<Stop, DaemonError> {
+    pub fn listen() -> Result<Stop, DaemonError> {
         Ok(Stop { latest: None, other: None })
     }
 
@@ -80,7 +80,7 @@ impl Stop {
     }
 
     /// Waits for the next signal and returns its name. Dropping the future loses no signal.
-    pub(crate) async fn recv(&mut self) -> &'static str {
+    pub async fn recv(&mut self) -> &'static str {
         loop {
             let other = self.other.clone().filter(|_| self.latest.is_none());
             let signal = tokio::select! {
@@ -125,11 +125,11 @@ async fn first_reason(other: Option<watch::Receiver<Option<&'static str>>>) -> &
 const FILE_PERIOD: Duration = Duration::from_secs(1);
 
 /// A process has checked its changed files after this time: two periods, and the reload.
-pub(crate) const FILES_CHECKED_AFTER: Duration = Duration::from_millis(2500);
+pub const FILES_CHECKED_AFTER: Duration = Duration::from_millis(2500);
 
 /// The reasons for a process to read its files again: one of them has changed, or SIGHUP has
 /// arrived. A closed terminal sends that, too.
-pub(crate) struct Reload {
+pub struct Reload {
     #[cfg(unix)]
     hangup: tokio::signal::unix::Signal,
     paths: Vec<PathBuf>,
@@ -139,7 +139,7 @@ pub(crate) struct Reload {
 
 impl Reload {
     /// Takes over SIGHUP: from now on it does not end the process.
-    pub(crate) fn listen() -> Result<Reload, DaemonError> {
+    pub fn listen() -> Result<Reload, DaemonError> {
         Ok(Reload {
             #[cfg(unix)]
             hangup: listen(tokio::signal::unix::SignalKind::hangup())?,
@@ -150,13 +150,13 @@ impl Reload {
 
     /// Watches these files from now on. Call it before they are read again, so that no change is
     /// missed.
-    pub(crate) fn watch(&mut self, paths: Vec<PathBuf>) {
+    pub fn watch(&mut self, paths: Vec<PathBuf>) {
         self.seen = hash(&paths);
         self.paths = paths;
     }
 
     /// Waits for the next reason. Dropping the future loses none.
-    pub(crate) async fn recv(&mut self) {
+    pub async fn recv(&mut self) {
         #[cfg(unix)]
         let signal = self.hangup.recv();
         #[cfg(not(unix))]
