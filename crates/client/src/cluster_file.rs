@@ -1,15 +1,15 @@
 //! The cluster file: all that a client needs to reach a cluster.
 
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::{env, fmt, process};
+use std::{env, fmt, fs, io};
 
 use dynkv_net::{Identity, IdentityError};
 use dynkv_ring::{FoundingId, Regions};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use crate::whole_file;
 
 /// Programs build a [`ClusterFile`] from its fields, so it cannot get another one. The region is
 /// therefore a line before the certificate, where PEM allows any text.
@@ -172,25 +172,8 @@ impl ClusterFile {
 
     fn write(&self, path: &Path) -> io::Result<()> {
         let text = toml::to_string_pretty(self).map_err(io::Error::other)?;
-        let name = path.file_name().ok_or_else(|| io::Error::other("this path names no file"))?;
-        let folder = match path.parent() {
-            Some(folder) if !folder.as_os_str().is_empty() => folder,
-            _ => Path::new("."),
-        };
-        fs::create_dir_all(folder)?;
-        // A rename is atomic only within a file system, so the temporary file is in the same
-        // folder.
-        let mut temporary = OsString::from(".");
-        temporary.push(name);
-        temporary.push(format!(".{}.tmp", process::id()));
-        let temporary = folder.join(temporary);
-        let written =
-            write_private(&temporary, text.as_bytes()).and_then(|()| fs::rename(&temporary, path));
-        if written.is_err() {
-            // Report the first error. A temporary file that remains does no harm.
-            let _ = fs::remove_file(&temporary);
-        }
-        written
+        fs::create_dir_all(whole_file::folder_of(path))?;
+        whole_file::replace(path, text.as_bytes(), 0o600, |_, _| Ok(()))
     }
 
     /// Checks the certificates and returns the identity with which a client connects.
@@ -238,21 +221,6 @@ fn parse(text: &str) -> Result<ClusterFile, String> {
         }
         None => error.message().to_owned(),
     })
-}
-
-fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // A crashed process with the same id may have left a file, perhaps with other permissions.
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file: File = options.open(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()
 }
 
 impl std::str::FromStr for ClusterFile {

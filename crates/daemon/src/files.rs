@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use dynkv_admin::AdminError;
 use dynkv_client::text_file;
+use dynkv_client::whole_file::{self, folder_of, sync};
 
 /// Who may read a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,10 +40,6 @@ pub fn protect_redirected(file: &fs::File, access: Access) -> io::Result<()> {
 /// keeps its group, mode, ACL and hard links.
 pub fn write(path: &Path, bytes: &[u8], access: Access) -> Result<(), AdminError> {
     write_io(path, bytes, access).map_err(AdminError::file("write", path))
-}
-
-fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// The place to which links lead, which need not exist. `None` for a file that a process has open,
@@ -96,25 +93,13 @@ fn replace(
     bytes: &[u8],
     access: Access,
 ) -> io::Result<()> {
-    let mut options = tempfile::Builder::new();
-    #[cfg(unix)]
-    if access == Access::Public && old.is_none() {
-        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o666);
-        options.permissions(mode);
-    }
-    // In the same folder: a rename is atomic only within one file system.
-    let mut file = options.tempfile_in(folder_of(path))?;
-    if let Some(old) = old {
-        let keeps_rights = inherit(file.as_file(), old, access)?
-            && (access == Access::Private || attributes(file.path())? == attributes(path)?);
-        if !keeps_rights {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
-    }
-    file.write_all(bytes)?;
-    sync(file.as_file())?;
-    file.persist(path)?;
-    Ok(())
+    let mode = if access == Access::Public && old.is_none() { 0o666 } else { 0o600 };
+    whole_file::replace(path, bytes, mode, |file, temporary| {
+        let Some(old) = old else { return Ok(()) };
+        let keeps_rights = inherit(file, old, access)?
+            && (access == Access::Private || attributes(temporary)? == attributes(path)?);
+        if keeps_rights { Ok(()) } else { Err(io::ErrorKind::Unsupported.into()) }
+    })
 }
 
 /// Gives a new file the owner and the mode of the `old` one. Returns whether it can replace that.
@@ -193,14 +178,6 @@ fn overwrite(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
     }
     file.set_len(new_length)?;
     sync(&file)
-}
-
-/// Makes a file or a folder durable, unless its file system has no such operation.
-fn sync(file: &fs::File) -> io::Result<()> {
-    match file.sync_all() {
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        synced => synced,
-    }
 }
 
 /// Reads a text file.
