@@ -18,6 +18,7 @@ pub mod members;
 pub mod merkle;
 pub mod nodes;
 pub mod problems;
+mod quorum;
 pub mod regions;
 pub mod repairs;
 mod report;

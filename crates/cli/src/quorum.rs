@@ -85,21 +85,3 @@ pub(crate) struct WriteQuorum {
     #[arg(long, value_name = "N", value_parser = parse_count, help_heading = "Quorum")]
     pub(crate) pw: Option<u8>,
 }
-
-/// Applies [`WriteQuorum`] to a put or a delete.
-macro_rules! with_quorum {
-    ($write:expr, $quorum:expr) => {{
-        let (mut write, quorum) = ($write, $quorum);
-        if let Some(w) = quorum.w {
-            write = write.w(w);
-        }
-        if let Some(dw) = quorum.dw {
-            write = write.dw(dw);
-        }
-        if let Some(pw) = quorum.pw {
-            write = write.pw(pw);
-        }
-        write
-    }};
-}
-pub(crate) use with_quorum;

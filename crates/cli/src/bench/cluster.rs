@@ -9,20 +9,18 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use dynkv_client::ClusterFile;
+use dynkv_admin::AdminError;
 use dynkv_client::net::certs::{CertificateAuthority, Validity};
 use dynkv_client::net::{PeerName, Role};
 use dynkv_client::proto::{Create, FirstMember};
 use dynkv_client::ring::{Member, NodeId, PartitionCount};
+use dynkv_client::{Client, ClusterFile, whole_file};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::run::LocalNodes;
-use crate::connection::Connection;
-use crate::error::CliError;
-use crate::files::{self, Access};
 
 const CLUSTER: &str = "bench";
 const REPLICAS: u8 = 3;
@@ -48,19 +46,18 @@ struct NodeProcess {
 }
 
 impl TemporaryCluster {
-    /// Starts and founds a cluster. Its data is in a new folder in `parent`, or in the system's
+    /// Starts the nodes of a cluster. Their data is in a new folder in `parent`, or in the system's
     /// folder for temporary files.
     pub(crate) async fn start(
         count: u8,
         parent: Option<&Path>,
-        connection: &Connection,
-    ) -> Result<TemporaryCluster, CliError> {
+    ) -> Result<TemporaryCluster, AdminError> {
         let parent = parent.map_or_else(tempfile::env::temp_dir, Path::to_owned);
         let dir = tempfile::Builder::new().prefix("dyn-bench-").tempdir_in(&parent);
-        let dir = dir.map_err(CliError::file("create a folder in", parent))?;
-        let ca = CertificateAuthority::create(CLUSTER)?;
-        let issued =
-            ca.issue(&PeerName::client(CLUSTER, "bench", Role::Admin)?, Validity::default())?;
+        let dir = dir.map_err(AdminError::file("create a folder in", parent))?;
+        let ca = CertificateAuthority::create(CLUSTER).map_err(invalid)?;
+        let name = PeerName::client(CLUSTER, "bench", Role::Admin).map_err(invalid)?;
+        let issued = ca.issue(&name, Validity::default()).map_err(invalid)?;
         let file = ClusterFile {
             cluster: CLUSTER.to_owned(),
             seeds: Vec::new(),
@@ -79,15 +76,11 @@ impl TemporaryCluster {
             cluster.file.seeds.push(node.address.clone());
             cluster.nodes.push(node);
         }
-        cluster.create_cluster(connection).await?;
-        for node in &mut cluster.nodes {
-            node.wait_for("serving").await?;
-        }
         Ok(cluster)
     }
 
-    async fn create_cluster(&self, connection: &Connection) -> Result<(), CliError> {
-        let client = connection.client_of(&self.file).await?;
+    /// Founds the cluster through a client of its [file](Self::file). Returns when all nodes serve.
+    pub(crate) async fn create_cluster(&mut self, client: Client) -> Result<(), AdminError> {
         let member = |node: &NodeProcess| FirstMember {
             member: Member::new(node.id),
             address: node.address.clone(),
@@ -100,8 +93,11 @@ impl TemporaryCluster {
         };
         let first = self.file.seeds.first().cloned().unwrap_or_default();
         let founded = client.create_cluster(first, request).await;
-        founded.map(drop).map_err(CliError::of("founding the temporary cluster"))?;
+        founded.map(drop).map_err(AdminError::of("founding the temporary cluster"))?;
         client.close().await;
+        for node in &mut self.nodes {
+            node.wait_for("serving").await?;
+        }
         Ok(())
     }
 
@@ -116,7 +112,7 @@ impl TemporaryCluster {
     }
 
     /// Checks that all nodes still run. A cluster with a dead node would give wrong results.
-    pub(crate) fn check(&mut self) -> Result<(), CliError> {
+    pub(crate) fn check(&mut self) -> Result<(), AdminError> {
         match self
             .nodes
             .iter_mut()
@@ -134,18 +130,25 @@ impl NodeProcess {
         ca: &CertificateAuthority,
         dir: &Path,
         seeds: &[String],
-    ) -> Result<NodeProcess, CliError> {
+    ) -> Result<NodeProcess, AdminError> {
         let dir = dir.join(id.as_str());
-        let issued = ca.issue(&PeerName::node(CLUSTER, id)?, Validity::default())?;
+        let name = PeerName::node(CLUSTER, id).map_err(invalid)?;
+        let issued = ca.issue(&name, Validity::default()).map_err(invalid)?;
         let path = |name: &str| dir.join(name);
-        files::write(&path("ca.pem"), ca.cert_pem().as_bytes(), Access::Public)?;
-        files::write(&path("cert.pem"), issued.cert_pem.as_bytes(), Access::Public)?;
-        files::write(&path("key.pem"), issued.key_pem.as_bytes(), Access::Private)?;
+        fs::create_dir(&dir).map_err(AdminError::file("create", &dir))?;
+        for (name, pem) in [
+            ("ca.pem", ca.cert_pem()),
+            ("cert.pem", &issued.cert_pem),
+            ("key.pem", &issued.key_pem),
+        ] {
+            let written = whole_file::replace(&path(name), pem.as_bytes(), 0o600, |_, _| Ok(()));
+            written.map_err(AdminError::file("write", path(name)))?;
+        }
         let log = path("log");
-        let stderr = File::create(&log).map_err(CliError::file("create", &log))?;
+        let stderr = File::create(&log).map_err(AdminError::file("create", &log))?;
 
         let program = std::env::current_exe().map_err(|error| {
-            CliError::Refused(format!(
+            AdminError::Refused(format!(
                 "cannot find the path of this program to start nodes ({error}): start it with its full path"
             ))
         })?;
@@ -165,7 +168,7 @@ impl NodeProcess {
             .stdout(Stdio::piped())
             .stderr(stderr)
             .spawn()
-            .map_err(CliError::file("run", program))?;
+            .map_err(AdminError::file("run", program))?;
         let (sender, events) = mpsc::unbounded_channel();
         if let Some(stdout) = child.stdout.take() {
             // Reads to the end, so that the node never finds its stdout closed.
@@ -179,7 +182,7 @@ impl NodeProcess {
     }
 
     /// Waits for an event of the node. Returns the address on which the node listens.
-    async fn wait_for(&mut self, event: &str) -> Result<String, CliError> {
+    async fn wait_for(&mut self, event: &str) -> Result<String, AdminError> {
         let waited = timeout(START_MAX, async {
             while let Some(received) = self.events.recv().await {
                 if received["event"] == event {
@@ -195,7 +198,7 @@ impl NodeProcess {
     }
 
     /// The error for a node that does not run, with the last line of its log, which is deleted.
-    fn failed(&mut self) -> CliError {
+    fn failed(&mut self) -> AdminError {
         let mut reasons = Vec::new();
         if let Ok(Some(status)) = self.child.try_wait() {
             reasons.push(status.to_string());
@@ -205,7 +208,7 @@ impl NodeProcess {
         if reasons.is_empty() {
             reasons.push("its log is empty".to_owned());
         }
-        CliError::Refused(format!(
+        AdminError::Refused(format!(
             "node {} of the temporary cluster does not run ({}): free memory and disk space, or choose another folder with --dir",
             self.id,
             reasons.join("; ")
@@ -220,4 +223,8 @@ impl Drop for NodeProcess {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+fn invalid(error: impl ToString) -> AdminError {
+    AdminError::Invalid(error.to_string())
 }

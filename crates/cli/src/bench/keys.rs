@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use clap::ValueEnum;
 use parking_lot::Mutex;
 use rand::{Rng, RngExt};
 use rand_distr::{Distribution, Zipf};
@@ -12,7 +11,7 @@ use rand_distr::{Distribution, Zipf};
 const EXPONENT: f64 = 0.99;
 
 /// The distribution of operations over the keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Popularity {
     /// All keys equally often
     Uniform,

@@ -2,26 +2,108 @@
 
 use std::time::Duration;
 
+use dynkv_admin::text;
 use serde_json::{Map, Value, json};
 
-use super::Popularity;
 use super::run::Measured;
 use super::settings::Settings;
 use super::stats::Latency;
-use crate::{output, text};
+use super::{Popularity, chart};
 
-/// The output of `dyn bench --json`, which `docs/bench.schema.json` describes.
-pub(crate) fn json(settings: &Settings, cluster: Value, measured: &[Measured]) -> Value {
-    json!({
-        "version": env!("CARGO_PKG_VERSION"),
-        "cluster": cluster,
-        "settings": settings_json(settings),
-        "phases": measured.iter().map(phase_json).collect::<Vec<_>>(),
-    })
+/// The results of all phases of a benchmark.
+#[derive(Debug)]
+pub(crate) struct Report {
+    pub(super) settings: Settings,
+    /// The name and the size of the cluster.
+    pub(super) cluster: Value,
+    pub(super) measured: Vec<Measured>,
+}
+
+impl Report {
+    /// The output of `dyn bench --json`, which `docs/bench.schema.json` describes.
+    pub(crate) fn json(&self) -> Value {
+        json!({
+            "version": env!("CARGO_PKG_VERSION"),
+            "cluster": self.cluster,
+            "settings": settings_json(&self.settings),
+            "phases": self.measured.iter().map(phase_json).collect::<Vec<_>>(),
+        })
+    }
+
+    /// A chart of the latencies by percentile, or why it cannot be drawn.
+    pub(crate) fn svg(&self) -> Result<String, String> {
+        chart::svg(&self.measured)
+    }
+
+    /// A row for each operation of each phase: both names, the count, p50, p99, p99.9 and the maximum.
+    pub(crate) fn latencies(&self) -> Vec<[String; 7]> {
+        let mut times = Vec::new();
+        for measured in &self.measured {
+            for (operation, latency) in measured.stats.latencies() {
+                let quantile = |share| show_us(latency.quantile_us(share));
+                times.push([
+                    measured.phase.to_string(),
+                    operation.name().to_owned(),
+                    latency.count().to_string(),
+                    quantile(0.5),
+                    quantile(0.99),
+                    quantile(0.999),
+                    show_us(latency.max_us()),
+                ]);
+            }
+        }
+        times
+    }
+
+    /// A row for each phase: its name, its rate, the CPU time of the client and of the nodes for each
+    /// operation, their memory, the disk space for each byte of data, errors, and siblings.
+    pub(crate) fn costs(&self) -> Vec<[String; 8]> {
+        let costs = self.measured.iter().map(|measured| {
+            let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
+            let cpu = |time| or_dash(us_per_op(time, measured).map(|us| format!("{us:.1} us")));
+            [
+                measured.phase.to_string(),
+                format!("{:.0}", ops_per_s(measured)),
+                cpu(measured.client_cpu),
+                cpu(measured.nodes_cpu),
+                or_dash(measured.nodes_rss_bytes.map(text::bytes)),
+                or_dash(disk_per_user_byte(measured).map(|ratio| format!("{ratio:.2}"))),
+                measured.stats.errors().to_string(),
+                measured.stats.siblings.to_string(),
+            ]
+        });
+        costs.collect()
+    }
+
+    /// What the user should know about failed, late and missing operations.
+    pub(crate) fn remarks(&self) -> Vec<String> {
+        let mut remarks = Vec::new();
+        for Measured { phase, stats, .. } in &self.measured {
+            if let Some(error) = &stats.first_error {
+                remarks.push(format!(
+                    "phase {phase}: {} failed, the first one with: {}",
+                    text::count(stats.errors(), "operation"),
+                    text::one_line(&error.to_string())
+                ));
+            }
+            if stats.not_started > 0 {
+                remarks.push(format!(
+                    "phase {phase}: {} could not start in time: the cluster is slower than --rate, or --in-flight is too small",
+                    text::count(stats.not_started, "operation")
+                ));
+            }
+            if stats.absent > 0 {
+                remarks.push(format!(
+                    "phase {phase}: {} found no value: load as many keys as --keys says",
+                    text::count(stats.absent, "get")
+                ));
+            }
+        }
+        remarks
+    }
 }
 
 fn settings_json(settings: &Settings) -> Value {
-    let quorum = &settings.write_quorum;
     json!({
         "bucket": settings.bucket,
         "keys": settings.keys,
@@ -34,9 +116,9 @@ fn settings_json(settings: &Settings) -> Value {
         "rate": settings.rate,
         "r": settings.r,
         "pr": settings.pr,
-        "w": quorum.w,
-        "dw": quorum.dw,
-        "pw": quorum.pw,
+        "w": settings.w,
+        "dw": settings.dw,
+        "pw": settings.pw,
         "quorum": settings.quorum,
         "seed": settings.seed,
     })
@@ -94,59 +176,6 @@ fn latency_json(latency: &Latency) -> Value {
     })
 }
 
-/// The latencies of each operation, and below them the costs of each phase.
-pub(crate) fn table(measured: &[Measured]) -> String {
-    let mut times = Vec::new();
-    for measured in measured {
-        for (operation, latency) in measured.stats.latencies() {
-            let quantile = |share| show_us(latency.quantile_us(share));
-            times.push([
-                measured.phase.to_string(),
-                operation.name().to_owned(),
-                latency.count().to_string(),
-                quantile(0.5),
-                quantile(0.99),
-                quantile(0.999),
-                show_us(latency.max_us()),
-            ]);
-        }
-    }
-    let costs = measured.iter().map(|measured| {
-        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
-        let cpu = |time| or_dash(us_per_op(time, measured).map(|us| format!("{us:.1} us")));
-        [
-            measured.phase.to_string(),
-            format!("{:.0}", ops_per_s(measured)),
-            cpu(measured.client_cpu),
-            cpu(measured.nodes_cpu),
-            or_dash(measured.nodes_rss_bytes.map(text::bytes)),
-            or_dash(disk_per_user_byte(measured).map(|ratio| format!("{ratio:.2}"))),
-            measured.stats.errors().to_string(),
-            measured.stats.siblings.to_string(),
-        ]
-    });
-    let times = output::table(
-        ["phase", "operation", "count", "p50", "p99", "p99.9", "max"],
-        &[2, 3, 4, 5, 6],
-        times,
-    );
-    let costs = output::table(
-        [
-            "phase",
-            "ops/s",
-            "client cpu/op",
-            "nodes cpu/op",
-            "nodes memory",
-            "disk/user byte",
-            "errors",
-            "siblings",
-        ],
-        &[1, 2, 3, 4, 5, 6, 7],
-        costs.collect(),
-    );
-    format!("{times}\n\n{costs}")
-}
-
 fn show_us(us: f64) -> String {
     if us < 1000.0 { format!("{us:.0} us") } else { format!("{:.2} ms", us / 1000.0) }
 }
@@ -180,13 +209,13 @@ mod tests {
     use crate::bench::stats::{Operation, Stats};
     use crate::bench::values::ValueBytes;
     use crate::bench::workload::Phase;
-    use crate::quorum::WriteQuorum;
 
     const SCHEMA: &str = include_str!("../../bench.schema.json");
 
     fn settings() -> Settings {
         Settings {
             bucket: "bench".into(),
+            phases: vec![Phase::A],
             keys: 500,
             value_bytes: ValueBytes::Fixed(1024),
             popularity: None,
@@ -197,9 +226,12 @@ mod tests {
             rate: None,
             r: None,
             pr: None,
-            write_quorum: WriteQuorum { w: Some(2), dw: None, pw: None },
+            w: Some(2),
+            dw: None,
+            pw: None,
             quorum: None,
             seed: 1,
+            pids: Vec::new(),
         }
     }
 
@@ -234,6 +266,11 @@ mod tests {
         }
     }
 
+    fn report() -> Report {
+        let cluster = json!({"name": "bench", "nodes": 3, "replicas": 3, "temporary": true});
+        Report { settings: settings(), cluster, measured: vec![measured(), measured_from_afar()] }
+    }
+
     fn check(report: &Value) -> Result<(), String> {
         let mut schemas = boon::Schemas::new();
         let mut compiler = boon::Compiler::new();
@@ -245,8 +282,7 @@ mod tests {
 
     #[test]
     fn reports_follow_the_schema() {
-        let cluster = || json!({"name": "bench", "nodes": 3, "replicas": 3, "temporary": true});
-        let report = json(&settings(), cluster(), &[measured(), measured_from_afar()]);
+        let report = report().json();
         check(&report).unwrap();
         let phase = &report["phases"][0];
         assert_eq!(phase["ops_per_s"], 4.0);
@@ -269,11 +305,12 @@ mod tests {
 
     #[test]
     fn tables_have_a_row_per_operation_and_phase() {
-        let table = table(&[measured(), measured_from_afar()]);
-        let lines: Vec<&str> = table.lines().collect();
-        assert_eq!(lines.len(), 7, "{table}");
-        assert!(lines[1].starts_with("a      get") && lines[2].contains("1.20 ms"), "{table}");
-        assert!(lines[5].contains("50.5 us") && lines[5].contains("3.10"), "{table}");
-        assert!(lines[6].contains(" - "), "{table}");
+        let latencies = report().latencies();
+        assert_eq!(latencies.len(), 2);
+        assert_eq!(latencies[0][..2], ["a", "get"]);
+        assert_eq!(latencies[1][3], "1.20 ms");
+        let costs = report().costs();
+        assert_eq!(costs.len(), 2);
+        assert_eq!([&costs[0][3], &costs[0][5], &costs[1][3]], ["50.5 us", "3.10", "-"]);
     }
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dynkv_admin::AdminError;
 use dynkv_client::Client;
 use indicatif::ProgressBar;
 use rand::SeedableRng;
@@ -20,11 +21,12 @@ use super::stats::Stats;
 use super::values::Values;
 use super::work::Work;
 use super::workload::Phase;
-use crate::error::CliError;
-use crate::output;
 
 /// How often the progress bar is updated.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Makes a progress bar with this length and this template.
+pub(crate) type Progress = fn(u64, &str) -> ProgressBar;
 
 /// The result of a phase.
 #[derive(Clone, Debug)]
@@ -76,6 +78,7 @@ pub(crate) struct Bench {
     /// Whether the bucket was empty at the start. Then new keys need not be read first.
     was_empty: bool,
     user_bytes: Option<u64>,
+    progress: Progress,
 }
 
 impl Bench {
@@ -84,13 +87,14 @@ impl Bench {
         settings: Settings,
         clients: Vec<Client>,
         nodes: LocalNodes,
-    ) -> Result<Bench, CliError> {
+        progress: Progress,
+    ) -> Result<Bench, AdminError> {
         let mut bucket_empty = true;
         if let Some(client) = clients.first() {
             let mut list = client.list(&settings.bucket).page_keys(1);
             while bucket_empty && let Some(page) = list.next().await {
                 let page =
-                    page.map_err(CliError::of(format!("listing bucket {}", settings.bucket)))?;
+                    page.map_err(AdminError::of(format!("listing bucket {}", settings.bucket)))?;
                 bucket_empty = page.keys.is_empty();
             }
         }
@@ -99,7 +103,14 @@ impl Bench {
         });
         let mut rng = SmallRng::seed_from_u64(settings.seed);
         let values = Values::new(settings.value_bytes, limit, &mut rng)
-            .map_err(|error| CliError::Usage(error.to_string()))?;
+            .map_err(|error| AdminError::Invalid(error.to_string()))?;
+        let first = settings.phases.iter().find(|phase| phase.uses_keys());
+        if let Some(first) = first.filter(|first| bucket_empty && **first != Phase::Load) {
+            return Err(AdminError::Invalid(format!(
+                "bucket {} is empty: start with the phase load, for example --phases load,{first}",
+                settings.bucket
+            )));
+        }
         Ok(Bench {
             contexts: Arc::new(Contexts::new(settings.keys)),
             inserts: Arc::new(Inserts::new(settings.keys)),
@@ -109,16 +120,12 @@ impl Bench {
             nodes,
             was_empty: bucket_empty,
             user_bytes: None,
+            progress,
         })
     }
 
-    /// Whether the bucket was empty at the start.
-    pub(crate) fn was_empty(&self) -> bool {
-        self.was_empty
-    }
-
     /// Runs a phase, after its warm-up.
-    pub(crate) async fn phase(&mut self, phase: Phase) -> Result<Measured, CliError> {
+    pub(crate) async fn phase(&mut self, phase: Phase) -> Result<Measured, AdminError> {
         let Settings { time, warm_up, keys, .. } = *self.settings;
         if phase == Phase::Load {
             let measured = self
@@ -161,7 +168,7 @@ impl Bench {
         phase: Phase,
         schedule: Arc<Schedule>,
         goal: Goal,
-    ) -> Result<Measured, CliError> {
+    ) -> Result<Measured, AdminError> {
         let popularity = self.settings.popularity.unwrap_or(phase.popularity());
         let work = Arc::new(Work {
             settings: self.settings.clone(),
@@ -187,7 +194,7 @@ impl Bench {
                 workers.spawn(work.clone().run(client.clone(), rng));
             }
         }
-        let bar = bar(phase, goal);
+        let bar = bar(self.progress, phase, goal);
         let mut tick = interval(PROGRESS_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
@@ -195,7 +202,7 @@ impl Bench {
                 ended = workers.join_next() => match ended {
                     None => break,
                     Some(Ok(())) => {}
-                    Some(Err(error)) => return Err(CliError::Refused(format!(
+                    Some(Err(error)) => return Err(AdminError::Refused(format!(
                         "phase {phase} was stopped by an internal error ({error}): please report it"
                     ))),
                 },
@@ -211,7 +218,7 @@ impl Bench {
         if stats.done == 0
             && let Some(error) = stats.first_error
         {
-            return Err(CliError::of(format!("phase {phase}"))(error));
+            return Err(AdminError::of(format!("phase {phase}"))(error));
         }
         let own_usage = process::usage(&[std::process::id()]);
         Ok(Measured {
@@ -254,12 +261,12 @@ fn seed_of(seed: u64, phase: Phase, worker: u64) -> u64 {
 }
 
 /// The progress bar of a phase.
-fn bar(phase: Phase, goal: Goal) -> ProgressBar {
+fn bar(progress: Progress, phase: Phase, goal: Goal) -> ProgressBar {
     let length = match goal {
         Goal::Operations(count) => count,
         Goal::After(time) => time.as_millis() as u64,
     };
-    let bar = output::progress(length, "{prefix:>10} {bar:30} {percent:>3} % {msg}");
+    let bar = progress(length, "{prefix:>10} {bar:30} {percent:>3} % {msg}");
     bar.set_prefix(format!("phase {phase}"));
     bar
 }

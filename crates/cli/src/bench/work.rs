@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dynkv_admin::with_quorum;
 use dynkv_client::{Client, Context, Error, Fetched, Stored};
 use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt;
@@ -16,7 +17,6 @@ use super::settings::Settings;
 use super::stats::{Operation, Stats};
 use super::values::Values;
 use super::workload::{Action, Phase};
-use crate::quorum::with_quorum;
 
 /// A phase stops after this many failures without any success.
 const FAILURES_MAX: u64 = 100;
@@ -95,7 +95,7 @@ impl Work {
         if let Some(context) = context {
             put = put.context(context);
         }
-        with_quorum!(put, self.settings.write_quorum).await
+        with_quorum!(put, &self.settings).await
     }
 
     async fn get(
@@ -221,14 +221,14 @@ impl Work {
         let begun = slot.start();
         let map = self.read(client, "map").await?.map()?;
         let change = client.change(&self.settings.bucket, "map").context(&map.context);
-        with_quorum!(change.assign(field, value), self.settings.write_quorum).await?;
+        with_quorum!(change.assign(field, value), &self.settings).await?;
         Ok((Operation::Change, begun))
     }
 
     async fn count(&self, client: &Client, slot: Slot) -> Result<(Operation, Instant), Error> {
         let begun = slot.start();
         let add = client.count(&self.settings.bucket, "counter", 1);
-        with_quorum!(add, self.settings.write_quorum).await?;
+        with_quorum!(add, &self.settings).await?;
         Ok((Operation::Change, begun))
     }
 }

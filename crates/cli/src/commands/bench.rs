@@ -7,25 +7,34 @@ use clap::Args;
 use dynkv_client::proto::check_bucket_name;
 use dynkv_client::{Client, ClusterFile};
 use dynkv_daemon::signals::Stop;
-use serde_json::json;
 
-use crate::bench::cluster::TemporaryCluster;
-use crate::bench::run::{Bench as Runner, LocalNodes, Measured};
-use crate::bench::settings::Settings;
-use crate::bench::values::{ValueBytes, ValueBytesError};
-use crate::bench::workload::{Phase, UnknownPhase};
-use crate::bench::{Popularity, chart, report};
+use crate::bench::{Phase, Popularity, Report, Settings, TemporaryCluster, ValueBytes, measure};
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
+use crate::output;
 use crate::quorum::{DataConnection, WriteQuorum, parse_count};
-use crate::{output, text};
+use crate::typed::choice;
 
 /// The most keys. More would take days to load.
 const KEYS_MAX: u64 = 1_000_000_000;
 /// The default warm-up, as a share of the phase's time.
 const WARM_UP_SHARE: f64 = 0.1;
+
+const POPULARITIES: &[(Popularity, &str, &str)] = &[
+    (Popularity::Uniform, "uniform", "All keys equally often"),
+    (
+        Popularity::Zipfian,
+        "zipfian",
+        "Zipf's law with exponent 0.99; the popular keys are spread over all",
+    ),
+    (
+        Popularity::Latest,
+        "latest",
+        "Zipf's law with exponent 0.99; the latest keys are the popular ones",
+    ),
+];
 
 /// Measure the speed of a cluster
 ///
@@ -59,17 +68,17 @@ pub(crate) struct Bench {
         value_name = "PHASE,...",
         value_delimiter = ',',
         default_value = "load,a,c",
-        value_parser = parse_phase
+        value_parser = |text: &str| text.trim().parse::<Phase>()
     )]
     phases: Vec<Phase>,
     /// The number of keys, for example 100k or 1M
     #[arg(long, value_name = "N", default_value = "100k", value_parser = parse_keys)]
     keys: u64,
     /// The size of the values: BYTES, uniform:MIN-MAX or lognormal:MEDIAN:SIGMA
-    #[arg(long, value_name = "BYTES", default_value = "1024", value_parser = parse_value_bytes)]
+    #[arg(long, value_name = "BYTES", default_value = "1024")]
     value_bytes: ValueBytes,
     /// How often each key is used [default: zipfian; latest in phase d]
-    #[arg(long, value_name = "DISTRIBUTION")]
+    #[arg(long, value_name = "DISTRIBUTION", value_parser = choice(POPULARITIES))]
     popularity: Option<Popularity>,
     /// The number of connections; each has its own client and socket
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
@@ -133,53 +142,16 @@ impl Bench {
     }
 
     async fn measure(&self) -> Result<Exit, CliError> {
-        let (mut temporary, file) = if self.dev {
-            let cluster =
-                TemporaryCluster::start(self.nodes, self.dir.as_deref(), &self.connection.plain)
-                    .await?;
+        let (temporary, file) = if self.dev {
+            let mut cluster = TemporaryCluster::start(self.nodes, self.dir.as_deref()).await?;
             let file = cluster.file().clone();
+            cluster.create_cluster(self.connection.plain.client_of(&file).await?).await?;
             (Some(cluster), file)
         } else {
             (None, self.connection.plain.file()?)
         };
         let clients = self.connect(&file).await?;
-        let cluster = {
-            let view = clients[0].view();
-            let membership = view.membership();
-            json!({
-                "name": clients[0].cluster(),
-                "nodes": membership.members().len(),
-                "replicas": membership.replicas(),
-                "temporary": self.dev,
-            })
-        };
-        let nodes = match &temporary {
-            Some(cluster) => cluster.local_nodes(),
-            None => LocalNodes { pids: self.pids.clone(), data: None },
-        };
-        let settings = self.settings();
-        let mut runner = Runner::new(settings.clone(), clients.clone(), nodes).await?;
-        let first = self.phases.iter().find(|phase| phase.uses_keys());
-        if let Some(first) = first.filter(|first| runner.was_empty() && **first != Phase::Load) {
-            return Err(CliError::Usage(format!(
-                "bucket {} is empty: start with the phase load, for example --phases load,{first}",
-                self.bucket
-            )));
-        }
-
-        let mut measured = Vec::new();
-        for phase in &self.phases {
-            let result = runner.phase(*phase).await;
-            if let Some(cluster) = &mut temporary {
-                cluster.check()?;
-            }
-            measured.push(result?);
-        }
-        for client in &clients {
-            client.close().await;
-        }
-        drop(temporary);
-        self.report(&settings, cluster, &measured)
+        self.print(&measure(self.settings(), clients, temporary, output::progress).await?)
     }
 
     async fn connect(&self, file: &ClusterFile) -> Result<Vec<Client>, CliError> {
@@ -193,6 +165,7 @@ impl Bench {
     fn settings(&self) -> Settings {
         Settings {
             bucket: self.bucket.clone(),
+            phases: self.phases.clone(),
             keys: self.keys,
             value_bytes: self.value_bytes,
             popularity: self.popularity,
@@ -203,60 +176,43 @@ impl Bench {
             rate: self.rate,
             r: self.r,
             pr: self.pr,
-            write_quorum: self.quorum,
+            w: self.quorum.w,
+            dw: self.quorum.dw,
+            pw: self.quorum.pw,
             quorum: self.connection.quorum,
             seed: self.seed,
+            pids: self.pids.clone(),
         }
     }
 
-    fn report(
-        &self,
-        settings: &Settings,
-        cluster: serde_json::Value,
-        measured: &[Measured],
-    ) -> Result<Exit, CliError> {
+    fn print(&self, report: &Report) -> Result<Exit, CliError> {
         if let Some(path) = &self.svg {
-            let svg = chart::svg(measured).map_err(|error| {
+            let svg = report.svg().map_err(|error| {
                 CliError::Refused(format!("cannot draw the chart ({error}): leave out --svg"))
             })?;
             files::output(path, svg.as_bytes(), Access::Public)?;
         }
         if self.json {
-            output::json(&report::json(settings, cluster, measured))?;
+            output::json(&report.json())?;
         } else {
-            output::line(report::table(measured))?;
+            let header = ["phase", "operation", "count", "p50", "p99", "p99.9", "max"];
+            let times = output::table(header, &[2, 3, 4, 5, 6], report.latencies());
+            let header = [
+                "phase",
+                "ops/s",
+                "client cpu/op",
+                "nodes cpu/op",
+                "nodes memory",
+                "disk/user byte",
+                "errors",
+                "siblings",
+            ];
+            let costs = output::table(header, &[1, 2, 3, 4, 5, 6, 7], report.costs());
+            output::line(format_args!("{times}\n\n{costs}"))?;
         }
-        for Measured { phase, stats, .. } in measured {
-            if let Some(error) = &stats.first_error {
-                output::note(format_args!(
-                    "phase {phase}: {} failed, the first one with: {}",
-                    text::count(stats.errors(), "operation"),
-                    text::one_line(&error.to_string())
-                ));
-            }
-            if stats.not_started > 0 {
-                output::note(format_args!(
-                    "phase {phase}: {} could not start in time: the cluster is slower than --rate, or --in-flight is too small",
-                    text::count(stats.not_started, "operation")
-                ));
-            }
-            if stats.absent > 0 {
-                output::note(format_args!(
-                    "phase {phase}: {} found no value: load as many keys as --keys says",
-                    text::count(stats.absent, "get")
-                ));
-            }
-        }
+        report.remarks().into_iter().for_each(output::note);
         Ok(Exit::Ok)
     }
-}
-
-fn parse_phase(text: &str) -> Result<Phase, UnknownPhase> {
-    text.trim().parse()
-}
-
-fn parse_value_bytes(text: &str) -> Result<ValueBytes, ValueBytesError> {
-    text.parse()
 }
 
 /// Reads `500`, `100k` or `1M`.
@@ -339,7 +295,7 @@ mod tests {
         let settings = bench.settings();
         assert_eq!((settings.keys, settings.rate, settings.seed), (2_000_000, Some(2500.5), 7));
         assert_eq!((settings.time, settings.warm_up), (Duration::from_millis(500), Duration::ZERO));
-        assert_eq!((settings.r, settings.write_quorum.dw), (Some(1), Some(2)));
+        assert_eq!((settings.r, settings.dw), (Some(1), Some(2)));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use dynkv_admin::address::Address;
+use dynkv_admin::with_quorum;
 use dynkv_client::proto::COUNTER_FIELD;
 use dynkv_client::{ChangeMap, Error, MapContext, Stored, proto::FailureCode};
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::expiry::{self, MapLifetime};
-use crate::quorum::{ReadQuorum, WriteQuorum, with_quorum};
+use crate::quorum::{ReadQuorum, WriteQuorum};
 use crate::{json, output};
 
 /// Count up and down

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dynkv_admin::address::Address;
+use dynkv_admin::with_quorum;
 use dynkv_client::proto::Digest;
 use dynkv_client::typed::parse_tag;
 use dynkv_client::{Context, Trace};
@@ -12,7 +13,7 @@ use crate::context::ContextArgument;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::keys::{Keys, Outcome};
-use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum, with_quorum};
+use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum};
 use crate::trace::{self, TraceOption};
 use crate::{json, output, text};
 

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use dynkv_admin::address::Address;
+use dynkv_admin::with_quorum;
 use dynkv_client::proto::ChangeId;
 use dynkv_client::{ChangeMap, Error, Fetched, MapContext, Stored};
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ use crate::context::ContextArgument;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::expiry::{self, MapLifetime};
-use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum, with_quorum};
+use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum};
 use crate::value::ValueArgument;
 use crate::{fields, json, output, text};
 

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dynkv_admin::address::Address;
+use dynkv_admin::with_quorum;
 use dynkv_client::proto::{Buckets, Digest, Lifetime};
 use dynkv_client::typed::{parse_tag, parse_ttl};
 use dynkv_client::{Context, Error, Replace, ReplaceError, Stored};
@@ -10,7 +11,7 @@ use crate::connection::block_on;
 use crate::context::ContextArgument;
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum, with_quorum};
+use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum};
 use crate::trace::{self, TraceOption};
 use crate::value::ValueArgument;
 use crate::{json, output, text};
