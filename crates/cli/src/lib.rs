@@ -1,7 +1,6 @@
 #![doc = include_str!("../README.md")]
 
 mod args;
-mod bench;
 mod commands;
 mod connection;
 mod context;

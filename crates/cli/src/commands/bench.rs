@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use dynkv_bench::{Phase, Popularity, Report, Settings, TemporaryCluster, ValueBytes, measure};
 use dynkv_client::proto::check_bucket_name;
 use dynkv_client::{Client, ClusterFile};
 use dynkv_daemon::signals::Stop;
 
-use crate::bench::{Phase, Popularity, Report, Settings, TemporaryCluster, ValueBytes, measure};
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;

@@ -15,6 +15,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "dynkv-cli",
         &[
+            "dynkv-bench",
             "dynkv-daemon",
             "dynkv-import",
             "dynkv-node",
@@ -26,6 +27,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("dynkv-import", &["dynkv-node", "dynkv-http", "dynkv-admin", "dynkv-client"]),
     ("dynkv-daemon", &["dynkv-node", "dynkv-redis", "dynkv-http", "dynkv-admin", "dynkv-client"]),
+    ("dynkv-bench", &["dynkv-admin", "dynkv-client"]),
     ("dynkv-redis", &["dynkv-http", "dynkv-admin", "dynkv-client"]),
     ("dynkv-http", &["dynkv-admin", "dynkv-client"]),
     ("dynkv-admin", &["dynkv-client"]),

@@ -29,7 +29,7 @@ const START_MAX: Duration = Duration::from_secs(30);
 
 /// A temporary cluster. Dropping it kills its processes and deletes its files.
 #[derive(Debug)]
-pub(crate) struct TemporaryCluster {
+pub struct TemporaryCluster {
     nodes: Vec<NodeProcess>,
     file: ClusterFile,
     /// After `nodes`: fields are dropped in order, and the processes must end first.
@@ -48,10 +48,7 @@ struct NodeProcess {
 impl TemporaryCluster {
     /// Starts the nodes of a cluster. Their data is in a new folder in `parent`, or in the system's
     /// folder for temporary files.
-    pub(crate) async fn start(
-        count: u8,
-        parent: Option<&Path>,
-    ) -> Result<TemporaryCluster, AdminError> {
+    pub async fn start(count: u8, parent: Option<&Path>) -> Result<TemporaryCluster, AdminError> {
         let parent = parent.map_or_else(tempfile::env::temp_dir, Path::to_owned);
         let dir = tempfile::Builder::new().prefix("dyn-bench-").tempdir_in(&parent);
         let dir = dir.map_err(AdminError::file("create a folder in", parent))?;
@@ -80,7 +77,7 @@ impl TemporaryCluster {
     }
 
     /// Founds the cluster through a client of its [file](Self::file). Returns when all nodes serve.
-    pub(crate) async fn create_cluster(&mut self, client: Client) -> Result<(), AdminError> {
+    pub async fn create_cluster(&mut self, client: Client) -> Result<(), AdminError> {
         let member = |node: &NodeProcess| FirstMember {
             member: Member::new(node.id),
             address: node.address.clone(),
@@ -102,7 +99,7 @@ impl TemporaryCluster {
     }
 
     /// The cluster file for clients.
-    pub(crate) fn file(&self) -> &ClusterFile {
+    pub fn file(&self) -> &ClusterFile {
         &self.file
     }
 

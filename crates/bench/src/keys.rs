@@ -12,7 +12,7 @@ const EXPONENT: f64 = 0.99;
 
 /// The distribution of operations over the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Popularity {
+pub enum Popularity {
     /// All keys equally often
     Uniform,
     /// Zipf's law with exponent 0.99; the popular keys are spread over all

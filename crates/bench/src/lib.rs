@@ -1,20 +1,4 @@
-//! Benchmarks: workloads, load generation and reports.
-//!
-//! ```text
-//! settings.rs   the options of a benchmark
-//! workload.rs   the operations of each phase
-//! keys.rs       the key of each operation
-//! values.rs     the value of each write
-//! contexts.rs   the context of each write, so that writes replace each other
-//! schedule.rs   when each operation starts: after another one, or at a fixed rate
-//! stats.rs      counts and latencies
-//! work.rs       the workers that make the operations
-//! run.rs        runs a phase with all of these
-//! process.rs    CPU time and memory of processes on this machine
-//! cluster.rs    a temporary cluster of separate processes
-//! report.rs     the results as JSON and as tables
-//! chart.rs      the latencies as a chart
-//! ```
+#![doc = include_str!("../README.md")]
 
 mod chart;
 mod cluster;
@@ -34,17 +18,17 @@ use dynkv_admin::AdminError;
 use dynkv_client::Client;
 use serde_json::json;
 
-pub(crate) use self::cluster::TemporaryCluster;
-pub(crate) use self::keys::Popularity;
-pub(crate) use self::report::Report;
+pub use self::cluster::TemporaryCluster;
+pub use self::keys::Popularity;
+pub use self::report::Report;
 use self::run::{Bench, LocalNodes, Progress};
-pub(crate) use self::settings::Settings;
-pub(crate) use self::values::ValueBytes;
-pub(crate) use self::workload::Phase;
+pub use self::settings::Settings;
+pub use self::values::{ValueBytes, ValueBytesError};
+pub use self::workload::{Phase, UnknownPhase};
 
 /// Runs all phases with one client for each connection, of which there is at least one. `progress`
 /// makes a progress bar from a length and a template. Removes a `temporary` cluster afterwards.
-pub(crate) async fn measure(
+pub async fn measure(
     settings: Settings,
     clients: Vec<Client>,
     mut temporary: Option<TemporaryCluster>,

@@ -11,7 +11,7 @@ use super::keys::Popularity;
 
 /// A part of a benchmark, with results of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub enum Phase {
     /// Every key is written once.
     Load,
     /// Half gets, half puts.
@@ -51,7 +51,7 @@ pub(crate) enum Action {
 /// The name of a phase that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("'{0}' is not a phase: use load, a, b, c, d, e, f, assign or count")]
-pub(crate) struct UnknownPhase(String);
+pub struct UnknownPhase(String);
 
 impl Phase {
     const ALL: [Phase; 9] = [

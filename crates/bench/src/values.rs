@@ -14,17 +14,22 @@ const POOL_BYTES: usize = 4 << 20;
 
 /// The sizes of values.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum ValueBytes {
+pub enum ValueBytes {
+    /// All values have this size.
     Fixed(u32),
     /// From `min` to `max`, both included.
     Uniform {
+        /// The least size.
         min: u32,
+        /// The greatest size.
         max: u32,
     },
     /// Half of the values are shorter than `median`; `sigma` is the standard deviation of the
     /// natural logarithm.
     LogNormal {
+        /// The median size.
         median: u32,
+        /// How widely the sizes spread.
         sigma: f64,
     },
 }
@@ -34,7 +39,7 @@ pub(crate) enum ValueBytes {
 #[error(
     "'{0}' is not a size of values: write BYTES, uniform:MIN-MAX or lognormal:MEDIAN:SIGMA, for example lognormal:1024:0.8"
 )]
-pub(crate) struct ValueBytesError(String);
+pub struct ValueBytesError(String);
 
 impl ValueBytes {
     /// The largest size, unless the distribution is unbounded.

@@ -12,7 +12,7 @@ use super::{Popularity, chart};
 
 /// The results of all phases of a benchmark.
 #[derive(Debug)]
-pub(crate) struct Report {
+pub struct Report {
     pub(super) settings: Settings,
     /// The name and the size of the cluster.
     pub(super) cluster: Value,
@@ -21,7 +21,7 @@ pub(crate) struct Report {
 
 impl Report {
     /// The output of `dyn bench --json`, which `docs/bench.schema.json` describes.
-    pub(crate) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         json!({
             "version": env!("CARGO_PKG_VERSION"),
             "cluster": self.cluster,
@@ -31,12 +31,12 @@ impl Report {
     }
 
     /// A chart of the latencies by percentile, or why it cannot be drawn.
-    pub(crate) fn svg(&self) -> Result<String, String> {
+    pub fn svg(&self) -> Result<String, String> {
         chart::svg(&self.measured)
     }
 
     /// A row for each operation of each phase: both names, the count, p50, p99, p99.9 and the maximum.
-    pub(crate) fn latencies(&self) -> Vec<[String; 7]> {
+    pub fn latencies(&self) -> Vec<[String; 7]> {
         let mut times = Vec::new();
         for measured in &self.measured {
             for (operation, latency) in measured.stats.latencies() {
@@ -57,7 +57,7 @@ impl Report {
 
     /// A row for each phase: its name, its rate, the CPU time of the client and of the nodes for each
     /// operation, their memory, the disk space for each byte of data, errors, and siblings.
-    pub(crate) fn costs(&self) -> Vec<[String; 8]> {
+    pub fn costs(&self) -> Vec<[String; 8]> {
         let costs = self.measured.iter().map(|measured| {
             let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
             let cpu = |time| or_dash(us_per_op(time, measured).map(|us| format!("{us:.1} us")));
@@ -76,7 +76,7 @@ impl Report {
     }
 
     /// What the user should know about failed, late and missing operations.
-    pub(crate) fn remarks(&self) -> Vec<String> {
+    pub fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
         for Measured { phase, stats, .. } in &self.measured {
             if let Some(error) = &stats.first_error {
@@ -206,11 +206,11 @@ fn hundredth(number: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::stats::{Operation, Stats};
-    use crate::bench::values::ValueBytes;
-    use crate::bench::workload::Phase;
+    use crate::stats::{Operation, Stats};
+    use crate::values::ValueBytes;
+    use crate::workload::Phase;
 
-    const SCHEMA: &str = include_str!("../../bench.schema.json");
+    const SCHEMA: &str = include_str!("../bench.schema.json");
 
     fn settings() -> Settings {
         Settings {

@@ -120,8 +120,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::bench::stats::{Operation, Stats};
-    use crate::bench::workload::Phase;
+    use crate::stats::{Operation, Stats};
+    use crate::workload::Phase;
 
     fn measured(operations: u64) -> Measured {
         let mut stats = Stats::default();
