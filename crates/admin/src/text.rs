@@ -120,14 +120,14 @@ pub fn printable(text: &str) -> String {
     out
 }
 
-/// `word` as one argument in a shell.
+/// `word` as one argument in a shell, so that the shell executes no part of a user's text.
 pub fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=,".contains(letter);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.into()
-    } else {
-        format!("'{}'", printable(word).replace('\'', r"'\''"))
+    // shlex would also quote `n1=db1,zone=süd`. zsh expands an `=` that begins a word.
+    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=,@+".contains(letter);
+    if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
+        return word.into();
     }
+    shlex::try_quote(&printable(word)).expect("printable text has no NUL").into_owned()
 }
 
 /// Whether `c` is a control character, or reorders the text around it.
@@ -174,5 +174,21 @@ mod tests {
         for text in ["", "MiB", "-1", "1.5", "1,5GB", "99999999EiB", "1h"] {
             assert!(parse_size(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn quoted_words_are_one_argument() {
+        for (word, shown) in [
+            ("n1=db1:7401,zone=süd", "n1=db1:7401,zone=süd"),
+            ("", "''"),
+            ("=ls", "'=ls'"),
+            ("[::1]:7401", "'[::1]:7401'"),
+            ("a $(b) !c", "'a $(b) !c'"),
+            ("it's", r#""it's""#),
+            ("it's $5", r#""it's "'$5'"#),
+        ] {
+            assert_eq!(quoted(word), shown);
+        }
+        assert_eq!(shlex::split(&quoted("a\0")).unwrap(), [r"a\u{0}"]);
     }
 }

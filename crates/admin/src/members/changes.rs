@@ -13,6 +13,7 @@ use serde_json::{Map, Value};
 use super::layout::{self, Naming};
 use super::spec::{MemberError, MemberSpec, shared_host};
 use crate::error::AdminError;
+use crate::text::quoted;
 
 /// Changes by kind, in the order in which they are made. Nodes join before others go, so that no
 /// data moves to a node that goes.
@@ -325,16 +326,6 @@ fn find<T: Clone>(pairs: &[Setting<T>], wanted: NodeId) -> Option<T> {
     pairs.iter().find(|Setting(node, _)| *node == wanted).map(|Setting(_, value)| value.clone())
 }
 
-/// `text` as one word for a shell.
-fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "._-=:[],/".contains(c);
-    if text.chars().all(plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use dynkv_client::ring::{Entry, Founding, FoundingId, History, PartitionCount};
@@ -437,11 +428,13 @@ mod tests {
 
     #[test]
     fn printed_options_can_be_parsed() {
-        let line = "--region eu=a,b --join n4=10.0.0.4:7400 --join n5 --replace n1=n6=[::1]:1 --zone n2=b --host n2=h --weight n3=4 --replicas 5 --leave n7 --remove n8";
+        let line = "--region eu=a,b --join n4=10.0.0.4:7400 --join n5 --replace n1=n6=db6:1 --zone n2=b --host n2=h --weight n3=4 --replicas 5 --leave n7 --remove n8";
         assert_eq!(parse(line).unwrap().arguments(), line);
+        let six = parse("--join n4=[::1]:1").unwrap();
+        assert_eq!(six.arguments(), "--join 'n4=[::1]:1'");
         let odd =
             Changes { host: vec![Setting(id("n2"), "rack 7's".into())], ..Changes::default() };
-        assert_eq!(odd.arguments(), "--host 'n2=rack 7'\\''s'");
+        assert_eq!(odd.arguments(), r#"--host "n2=rack 7's""#);
     }
 
     #[test]

@@ -10,10 +10,9 @@ use futures_util::future::join_all;
 
 use super::Problem;
 use super::Severity::{Advice, Warning};
-use super::nodes::shell_word;
 use crate::nodes::{NodeAnswer, glance_time, members};
 use crate::survey::Survey;
-use crate::text;
+use crate::text::{self, quoted};
 
 /// Nodes warn so long before their certificates expire, and so does this client.
 const OWN_EXPIRY_S: u64 = 30 * 24 * 60 * 60;
@@ -80,8 +79,7 @@ fn is_revoked(credential: &ExpiringCredential, revocations: &Revocations) -> boo
 /// Names the credential of a client, and says how to renew it with the same rights.
 fn renewal(holder: &PeerName, is_token: bool) -> Option<(String, String)> {
     let PeerName::Client { name, role, buckets, .. } = holder else { return None };
-    let buckets =
-        String::from_iter(buckets.iter().map(|it| format!(" --bucket={}", shell_word(it))));
+    let buckets = String::from_iter(buckets.iter().map(|it| format!(" --bucket={}", quoted(it))));
     Some(match is_token {
         true => (
             format!("the token of {name}"),
@@ -123,7 +121,7 @@ pub(super) fn of_seeds(
     );
     let hosts = crate::hosts::all(client.view().membership());
     let firsts = status.iter().filter(|row| hosts.iter().any(|it| it.nodes[0] == row.info.id));
-    let seeds = firsts.take(5).map(|row| format!(" --seed {}", shell_word(&row.info.address)));
+    let seeds = firsts.take(5).map(|row| format!(" --seed {}", quoted(&row.info.address)));
     let help = format!(
         "correct `seeds` in all cluster files, also in those of applications, or run `dyn cert client {name} --ca CA --out FILE --force{}`",
         String::from_iter(seeds)

@@ -17,7 +17,7 @@ use crate::nodes::{
     NodeAnswer, NodeStatus, PeerState, is_failed_lookup, lost_address, needs_certificate,
     peer_state, reason, successor,
 };
-use crate::text;
+use crate::text::{self, quoted};
 
 /// The problems of each node, in the order of `rows`. `view` is the digest of the client's history.
 pub fn of_nodes(
@@ -242,7 +242,7 @@ pub fn of_slow(live: &Live, rows: &[NodeStatus]) -> Vec<Problem> {
 }
 
 fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) -> Problem {
-    let (bucket, key) = (shell_word(key.split('/').next().unwrap_or_default()), shell_word(&key));
+    let (bucket, key) = (quoted(key.split('/').next().unwrap_or_default()), quoted(&key));
     let (code, help) = match kind {
         WarningKind::HotKey => (
             "hot_key",
@@ -315,12 +315,6 @@ fn of_warning(node: NodeId, proto::Warning { kind, key, text }: proto::Warning) 
     // These are reported once for the whole cluster.
     let follows = matches!(kind, WarningKind::Split | WarningKind::Stranded);
     Problem { can_wait: code == "certificate", follows, ..problem }
-}
-
-/// `text` as one argument of a command, so that a shell executes no part of a user's key.
-pub(super) fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/-_.:@+,".contains(c));
-    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Puts fail if no coordinator finds `w` nodes that can store a value, itself included. `quorums`

@@ -8,12 +8,11 @@ use dynkv_client::proto::{
 use dynkv_client::ring::{History, Membership, NodeId, PartitionCount, Ring};
 
 use super::Severity::{Advice, Warning};
-use super::nodes::shell_word;
 use super::{PARTITIONS_OF_NODE_MIN, Problem};
 use crate::features::NodeFeatures;
 use crate::nodes::NodeStatus;
 use crate::regions::{self, EVEN_OUT, Region};
-use crate::text;
+use crate::text::{self, quoted};
 use crate::usage::Usage;
 
 /// A cluster of this size has few partitions only by choice, as in a test.
@@ -194,7 +193,7 @@ pub(super) fn of_buckets(buckets: &Buckets, ring: &Ring) -> Vec<Problem> {
     let replicas = usize::from(ring.replica_count()).min(ring.members().len());
     let mut problems = Vec::new();
     for (bucket, properties) in buckets.iter() {
-        let word = shell_word(bucket);
+        let word = quoted(bucket);
         if properties.dw == 0 {
             problems.push(Problem::of(
                 Advice,
