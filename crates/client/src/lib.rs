@@ -31,6 +31,7 @@ mod time;
 pub mod typed;
 mod view;
 mod watch;
+#[doc(hidden)]
 pub mod whole_file;
 
 pub use calls::trace::{Trace, TracedStep};

@@ -1,4 +1,7 @@
 //! Tells systemd the state of the process, with the protocol of sd_notify(3).
+//!
+//! The crate sd-notify (0.5) reaches no abstract socket, whose name begins with `@`. It also sends
+//! without a time limit, so a full socket would stop the requests of a node.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
