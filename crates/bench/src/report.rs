@@ -35,7 +35,7 @@ impl Report {
         chart::svg(&self.measured)
     }
 
-    /// A row for each operation of each phase: both names, the count, p50, p99, p99.9 and the maximum.
+    /// A row for each operation of each phase: both names, the count, p50, p99, p99.9 and max.
     pub fn latencies(&self) -> Vec<[String; 7]> {
         let mut times = Vec::new();
         for measured in &self.measured {
@@ -55,8 +55,8 @@ impl Report {
         times
     }
 
-    /// A row for each phase: its name, its rate, the CPU time of the client and of the nodes for each
-    /// operation, their memory, the disk space for each byte of data, errors, and siblings.
+    /// A row for each phase: its name, its rate, the CPU time of the client and of the nodes for
+    /// each operation, their memory, the disk space for each byte of data, errors, and siblings.
     pub fn costs(&self) -> Vec<[String; 8]> {
         let costs = self.measured.iter().map(|measured| {
             let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
