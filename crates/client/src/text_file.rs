@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
 /// Limit for a file with settings or certificates. Parsing takes many times its length.
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
@@ -37,19 +39,16 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let invalid = |what: String| {
         io::Error::new(io::ErrorKind::InvalidData, format!("{what}; save it as UTF-8 text"))
     };
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = rest.as_chunks();
-        let text = String::from_utf16(&pairs.iter().map(|pair| unit(*pair)).collect::<Vec<_>>());
-        text.ok().filter(|_| odd.is_empty()).ok_or_else(|| invalid("it is damaged UTF-16".into()))
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
-            let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-            invalid(format!("line {line} is not UTF-8"))
-        })?,
-    };
+    let mut decoded = Vec::new();
+    DecodeReaderBytesBuilder::new().strip_bom(true).build(bytes).read_to_end(&mut decoded)?;
+    // Malformed bytes become U+FFFD. Only a file in valid UTF-8 can be known to mean that letter.
+    let text = String::from_utf8_lossy(&decoded);
+    if let Some(at) = text.find('\u{fffd}')
+        && str::from_utf8(bytes).is_err()
+    {
+        let line = text[..at].split('\n').count();
+        return Err(invalid(format!("line {line} is not UTF-8, or is damaged")));
+    }
     if text.contains('\0') {
         return Err(invalid("it is binary, UTF-32, or UTF-16 without a byte order mark".into()));
     }
@@ -95,9 +94,15 @@ mod tests {
         ] {
             assert_eq!(decode(bytes).unwrap(), "aé");
         }
-        for (bytes, cause) in
-            [(&b"a\n\xe9"[..], "line 2"), (b"\xff\xfea", "damaged"), (b"a\0", "UTF-16")]
-        {
+        assert_eq!(decode("a\u{fffd}".as_bytes()).unwrap(), "a\u{fffd}");
+        assert_eq!(decode(b"\xff\xfe").unwrap(), "");
+        for (bytes, cause) in [
+            (&b"a\n\xe9"[..], "line 2"),
+            (b"\xef\xbb\xbfa\n\xe9", "line 2"),
+            (b"\xff\xfe\n\0\0\xd8", "line 2"),
+            (b"\xff\xfea", "damaged"),
+            (b"a\0", "UTF-16"),
+        ] {
             assert!(decode(bytes).unwrap_err().to_string().contains(cause), "{cause}");
         }
     }

@@ -97,8 +97,8 @@ struct RowArguments {
     /// for a time, such as 10m
     #[arg(long, value_name = "skip|keep|TIME", value_parser = parse_leased)]
     leased: Option<Leased>,
-    /// The encoding of a file without a byte order mark, for example windows-1252 [default: UTF-8
-    /// or UTF-16]
+    /// The encoding of a file without a byte order mark, for example windows-1252 or utf-16le
+    /// [default: UTF-8]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     encoding: Option<&'static Encoding>,
     /// The character between cells, or tab [default: a comma, a semicolon, a tab or |]

@@ -2,14 +2,15 @@
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use super::known::{START_BYTES, other_format};
 use super::row::{Place, invalid};
 
 /// The bytes at the start of the text in which its format and its header are searched.
 const HEAD_BYTES: u64 = 1024 * 1024;
-const BUFFER_BYTES: usize = 64 * 1024;
+const BLOCK_BYTES: u64 = 64 * 1024;
 /// Text in windows-1252 does not have this many letters in a row that are also valid UTF-8. In
 /// other encodings that happens by chance.
 const UTF_8_LETTERS: usize = 4;
@@ -40,7 +41,7 @@ impl LineCount {
 /// Valid UTF-8 without a byte order mark.
 pub(super) struct Text {
     pub(super) head: Vec<u8>,
-    rest: Decoded,
+    rest: Reader,
 }
 
 impl Text {
@@ -52,29 +53,23 @@ impl Text {
             return Err(invalid(problem));
         }
         let marked = Encoding::for_bom(&start).map(|(encoding, _)| encoding);
-        let encoding = match (marked.or(named), &start[..]) {
-            (Some(encoding), _) => encoding,
-            (None, [1..=255, 0, 1..=255, 0, ..]) => UTF_16LE,
-            (None, [0, 1..=255, 0, 1..=255, ..]) => UTF_16BE,
-            (None, _) if is_binary(&start) => {
-                return Err(invalid(
-                    "it is not text: import CSV, TSV or JSON, name its encoding with --encoding, or store it as one value with `dyn put BUCKET/KEY --file FILE`",
-                ));
-            }
-            (None, _) => UTF_8,
-        };
-        let mut rest = Decoded {
-            file: BufReader::with_capacity(BUFFER_BYTES, Box::new(Cursor::new(start).chain(file))),
-            decoder: encoding.new_decoder_with_bom_removal(),
-            is_marked: marked.is_some(),
-            as_utf8: (encoding != UTF_8 && encoding.is_ascii_compatible())
-                .then(|| UTF_8.new_decoder_without_bom_handling()),
-            is_ascii: true,
-            has_utf8: false,
-            text: Cursor::default(),
-            lines: LineCount::default(),
-            has_ended: false,
-        };
+        if marked.or(named).is_none() && is_binary(&start) {
+            return Err(Place::line(1).error(
+                "it is binary, or UTF-16 without a byte order mark: name its encoding, for example --encoding utf-16le or utf-16be, or store it as one value with `dyn put BUCKET/KEY --file FILE`",
+            ));
+        }
+        let encoding = marked.or(named).unwrap_or(UTF_8);
+        let mut bytes: Reader = Box::new(Cursor::new(start).chain(file));
+        if encoding != UTF_8 && encoding.is_ascii_compatible() {
+            bytes = checked(bytes, refuse_utf8(encoding));
+        }
+        // UTF-8 passes unchanged, so that a U+FFFD in it is not taken for a replaced byte.
+        let decoded = DecodeReaderBytesBuilder::new()
+            .encoding((encoding != UTF_8).then_some(encoding))
+            .utf8_passthru(true)
+            .strip_bom(true)
+            .build(bytes);
+        let mut rest = checked(Box::new(decoded), refuse_malformed(encoding, marked.is_some()));
         let mut head = Vec::new();
         rest.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
         Ok(Text { head, rest })
@@ -85,81 +80,146 @@ impl Text {
     }
 }
 
-/// Whether a file begins like no text. UTF-8 may have zeros, with which some programs fill cells.
+/// Whether a file begins like no UTF-8. That may have zeros, with which some programs fill cells.
 fn is_binary(start: &[u8]) -> bool {
     let is_invalid = str::from_utf8(start).is_err_and(|error| error.error_len().is_some());
-    start.starts_with(&[0]) || is_invalid && start.contains(&0)
+    matches!(start, [0, ..] | [_, 0, _, 0, ..]) || is_invalid && start.contains(&0)
 }
 
-struct Decoded {
-    file: BufReader<Reader>,
-    decoder: Decoder,
+/// Checks decoded text, in which the decoder has silently replaced malformed bytes by U+FFFD.
+fn refuse_malformed(
+    encoding: &'static Encoding,
     is_marked: bool,
-    /// Present while the bytes are also valid UTF-8. Other encodings accept much of UTF-8, and
-    /// would turn `é` into `Ã©` or `茅`.
-    as_utf8: Option<Decoder>,
-    is_ascii: bool,
-    /// Whether a part of a file in windows-1252 was UTF-8.
-    has_utf8: bool,
-    /// Decoded, and partly read.
-    text: Cursor<Vec<u8>>,
-    lines: LineCount,
-    has_ended: bool,
+) -> impl FnMut(&[u8]) -> io::Result<()> {
+    let mut lines = LineCount::default();
+    move |block| {
+        let mut valid = block.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        if encoding != UTF_8 {
+            valid = valid.split_once('\u{fffd}').map_or(valid, |(before, _)| before);
+        }
+        lines.add(valid.as_bytes());
+        if valid.len() == block.len() {
+            return Ok(());
+        }
+        let or_replaced = if encoding == UTF_8 { "" } else { ", or has the character U+FFFD" };
+        let fix = if is_marked {
+            "the file is damaged or mixes encodings, so save it again as UTF-8"
+        } else {
+            "save the file as UTF-8, or name its encoding, for example --encoding windows-1252 for a file from Excel in Western Europe or the Americas"
+        };
+        let name = encoding.name();
+        Err(lines.place().error(format_args!("the text is not {name}{or_replaced}: {fix}")))
+    }
 }
 
-impl Decoded {
-    fn decode_more(&mut self) -> io::Result<()> {
-        let bytes = self.file.fill_buf()?;
-        self.has_ended = bytes.is_empty();
-        self.text.set_position(0);
-        let text = self.text.get_mut();
-        text.resize(BUFFER_BYTES, 0);
-        let (result, read, written) =
-            self.decoder.decode_to_utf8_without_replacement(bytes, text, self.has_ended);
-        text.truncate(written);
-        if let Some(utf8) = &mut self.as_utf8 {
-            let (bytes, mut unused) = (&bytes[..read], vec![0; 2 * BUFFER_BYTES]);
-            let (checked, ..) =
-                utf8.decode_to_utf8_without_replacement(bytes, &mut unused, self.has_ended);
-            self.is_ascii &= bytes.is_ascii();
-            if checked != DecoderResult::InputEmpty {
-                self.as_utf8 = None;
-            } else if self.has_ended && !self.is_ascii {
-                return Err(invalid(
-                    "the text is UTF-8: leave out --encoding, or if it only looks so, convert it with `iconv -t UTF-8`",
-                ));
-            }
+/// Checks the bytes for another encoding, which would turn the `é` of UTF-8 into `Ã©` or `茅`.
+fn refuse_utf8(encoding: &'static Encoding) -> impl FnMut(&[u8]) -> io::Result<()> {
+    let mut is_utf8 = true;
+    let mut letters_max = 0;
+    move |block| {
+        for chunk in block.utf8_chunks() {
+            is_utf8 &= chunk.invalid().is_empty();
+            letters_max = letters_max.max(chunk.valid().matches(|it: char| !it.is_ascii()).count());
         }
-        let is_utf8 =
-            |text: &str| text.chars().filter(|it| !it.is_ascii()).count() >= UTF_8_LETTERS;
-        self.has_utf8 |= self.decoder.encoding() == WINDOWS_1252
-            && bytes[..read].utf8_chunks().any(|chunk| is_utf8(chunk.valid()));
-        if self.has_utf8 && self.as_utf8.is_none() {
+        if is_utf8 && letters_max > 0 && block.is_empty() {
+            return Err(invalid(
+                "the text is UTF-8: leave out --encoding, or if it only looks so, convert it with `iconv -t UTF-8`",
+            ));
+        }
+        if !is_utf8 && letters_max >= UTF_8_LETTERS && encoding == WINDOWS_1252 {
             return Err(invalid(
                 "a part of the text is UTF-8: if files were joined, import each by itself; otherwise convert it with `iconv -f windows-1252 -t UTF-8`",
             ));
         }
-        self.file.consume(read);
-        self.lines.add(text);
-        if !matches!(result, DecoderResult::Malformed(..)) {
-            return Ok(());
-        }
-        let fix = match self.is_marked {
-            true => "the file is damaged or mixes encodings, so save it again as UTF-8",
-            false => {
-                "save the file as UTF-8, or name its encoding, for example --encoding windows-1252 for a file from Excel in Western Europe or the Americas"
-            }
-        };
-        let encoding = self.decoder.encoding().name();
-        Err(self.lines.place().error(format_args!("the text is not {encoding}: {fix}")))
+        Ok(())
     }
 }
 
-impl Read for Decoded {
+/// Yields `bytes` in blocks that have passed `check`. An empty block marks the end.
+fn checked(bytes: Reader, check: impl FnMut(&[u8]) -> io::Result<()> + Send + 'static) -> Reader {
+    Box::new(Checked { bytes: BufReader::new(bytes), check, block: Cursor::default() })
+}
+
+struct Checked<F> {
+    bytes: BufReader<Reader>,
+    check: F,
+    block: Cursor<Vec<u8>>,
+}
+
+impl<F: FnMut(&[u8]) -> io::Result<()>> Read for Checked<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.text.fill_buf()?.is_empty() && !self.has_ended {
-            self.decode_more()?;
+        if self.block.fill_buf()?.is_empty() {
+            let mut block = Vec::new();
+            self.bytes.by_ref().take(BLOCK_BYTES).read_to_end(&mut block)?;
+            // A block must not end inside a letter of UTF-8.
+            while str::from_utf8(&block).is_err_and(|error| error.error_len().is_none())
+                && let Some(byte) = self.bytes.by_ref().bytes().next()
+            {
+                block.push(byte?);
+            }
+            (self.check)(&block)?;
+            self.block = Cursor::new(block);
         }
-        self.text.read(buffer)
+        self.block.read(buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use encoding_rs::{SHIFT_JIS, UTF_16BE, UTF_16LE};
+
+    use super::*;
+
+    fn read(bytes: &[u8], named: Option<&'static Encoding>) -> Result<String, String> {
+        let file = Box::new(Cursor::new(bytes.to_vec()));
+        let text = Text::open(file, named).and_then(|text| io::read_to_string(text.into_reader()));
+        text.map_err(|error| error.to_string())
+    }
+
+    fn utf16(text: &str) -> Vec<u8> {
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    }
+
+    #[test]
+    fn letters_may_span_blocks() {
+        for shift in 0..4 {
+            let text = "a".repeat(BLOCK_BYTES as usize - shift) + "😀é";
+            assert_eq!(read(text.as_bytes(), None).as_ref(), Ok(&text));
+            assert_eq!(read(&utf16(&text), Some(UTF_16LE)).as_ref(), Ok(&text));
+            let refusal = read(text.as_bytes(), Some(WINDOWS_1252)).unwrap_err();
+            assert!(refusal.starts_with("the text is UTF-8"), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn mark_overrules_the_named_encoding() {
+        for named in [None, Some(UTF_8), Some(WINDOWS_1252), Some(UTF_16BE)] {
+            assert_eq!(read("\u{feff}é\u{fffd}".as_bytes(), named).unwrap(), "é\u{fffd}");
+            assert_eq!(read(&utf16("\u{feff}é"), named).unwrap(), "é");
+            assert_eq!(read(&utf16("\u{feff}"), named).unwrap(), "");
+        }
+    }
+
+    #[test]
+    fn only_utf8_may_have_a_replacement_character() {
+        assert_eq!(read("a\u{fffd}".as_bytes(), None).unwrap(), "a\u{fffd}");
+        assert!(read(&utf16("\u{feff}a\u{fffd}"), None).unwrap_err().contains("U+FFFD"));
+    }
+
+    #[test]
+    fn malformed_bytes_are_refused_with_their_line() {
+        let late = [&b"a\n".repeat(BLOCK_BYTES as usize)[..], b"\xe9\n"].concat();
+        for (bytes, named, message) in [
+            (&b"a\r\n\xe9\r\n"[..], None, "line 2: the text is not UTF-8"),
+            (b"a\n\xc3", None, "line 2: the text is not UTF-8"),
+            (b"\xef\xbb\xbfa\r\xe9", None, "line 2: the text is not UTF-8: the file is damaged"),
+            (b"\xff\xfe\n\0a", None, "line 2: the text is not UTF-16LE"),
+            (b"\xff\xfe\n\0\0\xd8a\0", None, "line 2: the text is not UTF-16LE"),
+            (b"a\n\x82", Some(SHIFT_JIS), "line 2: the text is not Shift_JIS"),
+            (&late, None, "line 65537: the text is not UTF-8"),
+        ] {
+            let refusal = read(bytes, named).unwrap_err();
+            assert!(refusal.starts_with(message), "{refusal}");
+        }
     }
 }

@@ -23,8 +23,8 @@ pub struct RowOptions {
     /// The keys that have a lease in etcd: skip them, keep them like the others, or let them live
     /// for a time, such as 10m
     pub leased: Option<Leased>,
-    /// The encoding of a file without a byte order mark, for example windows-1252 [default: UTF-8
-    /// or UTF-16]
+    /// The encoding of a file without a byte order mark, for example windows-1252 or utf-16le
+    /// [default: UTF-8]
     pub encoding: Option<&'static Encoding>,
     /// The character between cells, or tab [default: a comma, a semicolon, a tab or |]
     pub delimiter: Option<u8>,

@@ -1,6 +1,8 @@
 //! Cuts the text of a table into rows of cells, and checks their quotes and their size.
 //!
-//! The crate `csv` accepts any quoting, and cannot stop inside a row with countless cells.
+//! The crate `csv` does not fit: it silently swallows all rows after an unclosed quote, and cannot
+//! stop inside a row with countless cells. `csv-nose` guesses the dialect, but misreads some
+//! ordinary files and reports no ambiguity.
 
 use std::io::{self, BufRead};
 use std::mem::take;

@@ -63,7 +63,7 @@ fn files_of_spreadsheets_read_like_clean_ones() {
     };
     let utf16 =
         |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
-    let files: [Vec<u8>; 16] = [
+    let files: [Vec<u8>; 15] = [
         clean.into(),
         with(";", "\r\n").into(),
         with("|", "\r").into(),
@@ -79,10 +79,15 @@ fn files_of_spreadsheets_read_like_clean_ones() {
         clean.replace("id,", "id, ").replace("1.10,", "1.10, ").into(),
         utf16(&format!("\u{feff}{}", with("\t", "\r\n")), u16::to_le_bytes),
         utf16(&format!("\u{feff}{clean}"), u16::to_be_bytes),
-        utf16(clean, u16::to_le_bytes),
     ];
     for file in files {
         assert_eq!(first(&file, "--key id"), expected, "{}", file.escape_ascii());
+    }
+    for (unmarked, name) in
+        [(utf16(clean, u16::to_le_bytes), "utf-16le"), (utf16(clean, u16::to_be_bytes), "utf-16be")]
+    {
+        import(&unmarked, "--bucket b --key id").fails(2, "--encoding utf-16le or utf-16be");
+        assert_eq!(first(&unmarked, &format!("--key id --encoding {name}")), expected);
     }
     let value = |value| json!([{"key": "1", "value": value}]);
     assert_eq!(first("k, v\n1,  a", "--key k --value v"), value(" a"));
