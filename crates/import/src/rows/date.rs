@@ -1,88 +1,71 @@
 //! Dates in the spellings that have one meaning: the year first, or the month as a word.
 
-use std::time::{Duration, UNIX_EPOCH};
+use jiff::civil::{Date, DateTime};
+use jiff::fmt::temporal::Pieces;
 
-const MONTHS: &str =
-    "january february march april may june july august september october november december";
-const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+
+/// The spellings of a day, with a hyphen in place of each separator.
+const DAYS: [&str; 7] =
+    ["%Y-%m-%d", "%Y-%b-%d", "%Y-%B-%d", "%d-%b-%Y", "%d-%B-%Y", "%b-%d-%Y", "%B-%d-%Y"];
+/// What can precede a day. A weekday must fit the date.
+const WEEKDAYS: [&str; 3] = ["", "%a-", "%A-"];
 
 /// Reads a date, perhaps with a time and a zone. Returns its milliseconds since 1970, and whether
 /// it lacks a zone.
 pub(super) fn date(text: &str) -> Option<(u64, bool)> {
-    let (day, rest) = day(text)?;
-    let rest = if rest.is_empty() { "00:00" } else { rest.strip_prefix(['T', ' '])? };
-    let is_zone = |letter: char| !letter.is_ascii_digit() && !matches!(letter, ':' | '.');
-    let (time, zone) = rest.split_at(rest.find(is_zone).unwrap_or(rest.len()));
-    let zero = if time.find(':') == Some(1) { "0" } else { "" };
-    let seconds = if time.matches(':').count() == 1 { ":00" } else { "" };
-    let local = humantime::parse_rfc3339(&format!("{day}T{zero}{time}{seconds}Z")).ok()?;
-    let utc = match zone.trim_start().split_at_checked(1) {
-        None | Some(("Z", "") | ("U", "TC") | ("G", "MT")) => local,
-        Some(("+", digits)) => local.checked_sub(offset(digits)?)?,
-        Some(("-", digits)) => local.checked_add(offset(digits)?)?,
-        Some(_) => return None,
+    let (day, time) = match text.find(':') {
+        Some(colon) => text.split_at(text[..colon].rfind(['T', ' '])?),
+        None => (text, "T00:00"),
     };
-    Some((utc.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64, zone.is_empty()))
+    let iso = format!("{}T{}", day_of(day)?, iso_time(&time[1..])?);
+    // `Timestamp` refuses the last day of the year 9999, and `DateTime` would drop the offset.
+    let pieces = Pieces::parse(&iso).ok()?;
+    let local = pieces.date().to_datetime(pieces.time()?).duration_since(EPOCH);
+    let offset = pieces.to_numeric_offset();
+    let offset_ms = offset.map_or(0, |offset| i128::from(offset.seconds()) * 1000);
+    Some(((local.as_millis() - offset_ms).try_into().ok()?, offset.is_none()))
 }
 
 /// Whether `text` begins like `04/03/2031`, which is in March or in April.
 pub(super) fn has_year_last(text: &str) -> bool {
-    let is_number = |word: &str| word.parse::<u16>().is_ok();
-    three_words(text)
-        .is_some_and(|(words, _)| words[0].len() <= 2 && words.into_iter().all(is_number))
+    let numbers: Vec<&str> = words(text).take(3).filter(|it| it.parse::<u16>().is_ok()).collect();
+    matches!(numbers[..], [first, _, _] if first.len() <= 2)
 }
 
-/// The day at the start of `text` as `2031-03-04`, and the rest.
-fn day(text: &str) -> Option<(String, &str)> {
-    let (first, rest) = word(text)?;
-    let text = if position(WEEKDAYS, first).is_some() { after_separator(rest)? } else { text };
-    let ([first, second, third], rest) = three_words(text)?;
-    let (year, month, day) = if first.len() == 4 && first.parse::<u16>().is_ok() {
-        (first, position(MONTHS, second).or(second.parse().ok())?, third)
-    } else if let Some(month) = position(MONTHS, first) {
-        (third, month, second)
-    } else {
-        (third, position(MONTHS, second)?, first)
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(['-', '/', '.', ',', ' ']).filter(|word| !word.is_empty())
+}
+
+/// A short year, as in `4 Mar 31`, is read as a year of antiquity, which [`date`] refuses.
+fn day_of(text: &str) -> Option<Date> {
+    // The sign of a year is no separator.
+    if text.starts_with('-') {
+        return None;
+    }
+    // British English abbreviates September with four letters.
+    let text = words(text).collect::<Vec<_>>().join("-").to_lowercase().replace("sept-", "sep-");
+    let mut formats = WEEKDAYS.iter().flat_map(|weekday| DAYS.map(|day| [weekday, day].concat()));
+    formats.find_map(|format| Date::strptime(format, &text).ok())
+}
+
+/// A time such as `9:30 GMT` or `9:30 −5` as ISO 8601 spells it. `None` for any other zone.
+fn iso_time(text: &str) -> Option<String> {
+    let zone = text.trim_start_matches(|it: char| it.is_ascii_digit() || matches!(it, ':' | '.'));
+    let clock = text.strip_suffix(zone).filter(|clock| clock.contains(':'))?;
+    let zone = match zone.trim_start() {
+        "" => String::new(),
+        "Z" | "UTC" | "GMT" => "Z".into(),
+        zone if let Some(digits) = zone.strip_prefix('+') => format!("+{}", padded(digits)),
+        zone => format!("-{}", padded(zone.strip_prefix(['-', '−'])?)),
     };
-    // A shorter year could also be a day.
-    (year.len() == 4).then(|| (format!("{year}-{month:02}-{day:0>2}"), rest))
+    Some(padded(clock) + &zone)
 }
 
-fn three_words(text: &str) -> Option<([&str; 3], &str)> {
-    let (first, rest) = word(text)?;
-    let (second, rest) = word(after_separator(rest)?)?;
-    let (third, rest) = word(after_separator(rest)?)?;
-    Some(([first, second, third], rest))
-}
-
-/// The letters or the digits at the start of `text`, and the rest.
-fn word(text: &str) -> Option<(&str, &str)> {
-    let is_number = text.starts_with(|it: char| it.is_ascii_digit());
-    let belongs = if is_number { u8::is_ascii_digit } else { u8::is_ascii_alphabetic };
-    let length = text.bytes().take_while(belongs).count();
-    (length > 0).then(|| text.split_at(length))
-}
-
-fn after_separator(text: &str) -> Option<&str> {
-    Some(text.strip_prefix(['-', '/', '.', ',', ' '])?.trim_start_matches([',', ' ']))
-}
-
-/// The place of the name that `word` is or abbreviates, from 1 on.
-fn position(names: &str, word: &str) -> Option<usize> {
-    let word = word.to_ascii_lowercase();
-    let index = names.split(' ').position(|name| word.len() >= 3 && name.starts_with(&word))?;
-    Some(index + 1)
-}
-
-/// Reads the distance of a time zone from UTC: `01`, `0130` or `01:30`.
-fn offset(digits: &str) -> Option<Duration> {
-    let (hours, minutes) = match digits.len() {
-        ..=2 => (digits, "00"),
-        length => digits.split_once(':').or(digits.split_at_checked(length - 2))?,
-    };
-    let hours: u64 = hours.parse().ok()?;
-    let minutes: u64 = minutes.parse().ok()?;
-    (hours < 24 && minutes < 60).then(|| Duration::from_secs((hours * 60 + minutes) * 60))
+/// Gives the hours in `9`, `930` or `9:30` a second digit.
+fn padded(time: &str) -> String {
+    let digits = time.bytes().take_while(u8::is_ascii_digit).count();
+    "0".repeat(digits % 2) + time
 }
 
 #[cfg(test)]
@@ -108,6 +91,33 @@ mod tests {
         }
         for text in ["Tue, 04 Mar 2031 09:30:00 GMT", "2031/3/4 9:30Z", "2031-03-04T10:30+01"] {
             assert_eq!(date(text), Some((MARCH_4_MS + 34_200_000, false)), "{text}");
+        }
+    }
+
+    #[test]
+    fn offsets_and_the_last_year_are_read() {
+        for text in
+            ["2031-03-04 09:30 −05:00", "2031-03-04 9:30\u{a0}−5", "4 Mar 2031 09:30:00 -0500"]
+        {
+            assert_eq!(date(text), Some((MARCH_4_MS + 52_200_000, false)), "{text}");
+        }
+        assert_eq!(date("9999-12-31T23:59:59.999Z"), Some((253_402_300_799_999, false)));
+        assert_eq!(date("4 Sept 2031"), Some((MARCH_4_MS + 184 * 86_400_000, true)));
+    }
+
+    #[test]
+    fn no_part_of_a_date_is_ignored() {
+        for zone in ["–05:00", " МСК", "時", " 15", " UTC+1", "[Asia/Tokyo]", "Z!"] {
+            assert_eq!(date(&format!("2031-03-04 09:30{zone}")), None, "{zone}");
+        }
+        for text in [
+            "Mon, 04 Mar 2031",
+            "-2031-03-04",
+            "2031-123",
+            "2031-03-04 09-15:00",
+            "2031-03-04 +01:00",
+        ] {
+            assert_eq!(date(text), None, "{text}");
         }
     }
 

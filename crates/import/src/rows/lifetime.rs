@@ -76,17 +76,17 @@ pub(super) fn expiry(text: &str) -> Result<(Lifetime, bool), String> {
     if text.contains("E+") {
         return problem("is rounded: format the column as a whole number, and save the file again");
     }
-    let (ms, lacks_zone) = match (parse_ms(text), date(text)) {
+    let (ms, lacks_zone) = match parse_ms(text) {
         // As numbers, 203101311200 and 20310131120000 would lie centuries ahead.
         _ if matches!(text.len(), 12 | 14) && is_compact_date(text) => (0, false),
-        (Some(seconds @ DATE_SECONDS_MIN..DATE_SECONDS_END), _) => (seconds * 1000, false),
-        (Some(ms @ DATE_MS_MIN..), _) => (ms, false),
-        (Some(..DATE_SECONDS_MIN), _) => {
+        Some(seconds @ DATE_SECONDS_MIN..DATE_SECONDS_END) => (seconds * 1000, false),
+        Some(ms @ DATE_MS_MIN..) => (ms, false),
+        Some(..DATE_SECONDS_MIN) => {
             return problem(
                 "can be a duration or a date: use --ttl-column for seconds from now, write a date such as 2031-01-31T12:00:00Z, or leave the cell empty",
             );
         }
-        (_, Some(date)) => date,
+        _ if let Some(date) = date(text) => date,
         _ if has_year_last(text) => {
             return problem(
                 "is not a clear date, because some countries write the day first, and some the month: write 2031-01-31 or 31 Jan 2031",
