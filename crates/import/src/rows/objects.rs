@@ -1,6 +1,6 @@
 //! Rows of JSON files: objects one after the other, in arrays, or in the answers of other stores.
 
-use std::io::{self, BufReader};
+use std::io;
 
 use super::decode::{Reader, Text};
 use super::dynamodb;
@@ -85,7 +85,7 @@ enum Level {
 
 /// The objects of a JSON file. Keeps one of them in memory.
 pub(super) struct Objects {
-    scanner: Scanner<BufReader<Reader>>,
+    scanner: Scanner<Reader>,
     pub(super) answer: Option<Answer>,
     level: Level,
     /// Whether the last answer says that the store has further rows.
@@ -95,7 +95,7 @@ pub(super) struct Objects {
 impl Objects {
     pub(super) fn open(text: Text) -> Objects {
         let answer = Answer::of(&text.head);
-        let scanner = Scanner::new(BufReader::new(text.into_reader()));
+        let scanner = Scanner::new(text.into_reader());
         Objects { scanner, answer, level: Level::Top, has_more: false }
     }
 

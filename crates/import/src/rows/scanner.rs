@@ -1,6 +1,10 @@
 //! Cuts a stream of JSON into values. They stay text, so that numbers keep all their digits.
+//!
+//! serde_json checks each value and finds its end. Only the punctuation between rows is read here,
+//! because a visitor could not hand out the elements of an array one call at a time.
 
-use std::io::{self, BufRead};
+use std::io::{self, Read};
+use std::mem::take;
 use std::sync::Arc;
 
 use dynkv_admin::text::{bytes, one_line};
@@ -9,57 +13,37 @@ use serde::de::IgnoredAny;
 use super::decode::LineCount;
 use super::row::{CELLS_MAX, Cell, Place, ROW_BYTES_MAX, repeated, shown, write_quoted};
 
-/// Follows strings and brackets, one byte at a time.
-#[derive(Default)]
-struct Nesting {
-    depth: usize,
-    is_in_string: bool,
-    is_escaped: bool,
-}
-
-impl Nesting {
-    fn add(&mut self, byte: u8) {
-        match byte {
-            _ if self.is_escaped => self.is_escaped = false,
-            b'"' => self.is_in_string = !self.is_in_string,
-            _ if self.is_in_string => self.is_escaped = byte == b'\\',
-            b'{' | b'[' => self.depth += 1,
-            b'}' | b']' => self.depth = self.depth.saturating_sub(1),
-            _ => {}
-        }
-    }
-
-    fn is_outside(&self) -> bool {
-        self.depth == 0 && !self.is_in_string
-    }
-
-    /// The length of the part of `bytes` that belongs to the value, if the value ends there.
-    fn end_in(&mut self, bytes: &[u8]) -> Option<usize> {
-        for (at, &byte) in bytes.iter().enumerate() {
-            let was_outside = self.is_outside();
-            if was_outside && matches!(byte, b',' | b']' | b'}' | b' ' | b'\t' | b'\r' | b'\n') {
-                return Some(at);
-            }
-            // No string has a line break, so the value is invalid however it goes on.
-            let is_broken = self.is_in_string && byte == b'\n';
-            self.add(byte);
-            if is_broken || !was_outside && self.is_outside() {
-                return Some(at + 1);
-            }
-        }
-        None
-    }
-}
+/// The least that is read at once.
+const BLOCK_BYTES: usize = 64 * 1024;
+const CUT_OFF: &str = "the JSON is cut off: copy or export the file again";
 
 /// Reads punctuation and whole values.
 pub(super) struct Scanner<R> {
     text: R,
+    /// A part of the text. It grows until it holds the current value.
+    window: Vec<u8>,
+    /// The bytes of the window that have been consumed.
+    used: usize,
     lines: LineCount,
 }
 
-impl<R: BufRead> Scanner<R> {
+impl<R: Read> Scanner<R> {
     pub(super) fn new(text: R) -> Scanner<R> {
-        Scanner { text, lines: LineCount::default() }
+        Scanner { text, window: Vec::new(), used: 0, lines: LineCount::default() }
+    }
+
+    /// Doubles the unread part of the window, so that parsing a long value again takes linear time
+    /// in all. `false` at the end of the text, or if that part is as long as the longest row.
+    fn read_more(&mut self) -> io::Result<bool> {
+        self.window.drain(..take(&mut self.used));
+        let unread = self.window.len();
+        let more = unread.max(BLOCK_BYTES).min(ROW_BYTES_MAX - unread);
+        Ok(self.text.by_ref().take(more as u64).read_to_end(&mut self.window)? > 0)
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.lines.add(&self.window[self.used..][..bytes]);
+        self.used += bytes;
     }
 
     pub(super) fn place(&self) -> Place {
@@ -68,40 +52,30 @@ impl<R: BufRead> Scanner<R> {
 
     /// The next byte after white space and byte order marks, which joined files have.
     pub(super) fn peek(&mut self) -> io::Result<Option<u8>> {
-        loop {
-            match self.text.fill_buf()?.first().copied() {
-                Some(byte @ (b' ' | b'\t' | b'\r' | b'\n' | 0xef | 0xbb | 0xbf)) => {
-                    self.lines.add(&[byte]);
-                    self.text.consume(1);
-                }
-                other => return Ok(other),
+        while self.used < self.window.len() || self.read_more()? {
+            match self.window[self.used] {
+                b' ' | b'\t' | b'\r' | b'\n' | 0xef | 0xbb | 0xbf => self.consume(1),
+                byte => return Ok(Some(byte)),
             }
         }
+        Ok(None)
     }
 
     /// Reads `byte` if it comes next.
     pub(super) fn take(&mut self, byte: u8) -> io::Result<bool> {
         let is_next = self.peek()? == Some(byte);
-        if is_next {
-            self.lines.add(&[byte]);
-            self.text.consume(1);
-        }
+        self.consume(usize::from(is_next));
         Ok(is_next)
     }
 
     pub(super) fn expect(&mut self, byte: u8) -> io::Result<()> {
-        match self.take(byte)? {
-            true => Ok(()),
-            false => Err(self.unexpected(&shown([byte]))),
+        if self.peek()?.is_none() {
+            return Err(self.place().error(CUT_OFF));
         }
-    }
-
-    fn unexpected(&mut self, expected: &str) -> io::Error {
-        match self.peek() {
-            Ok(Some(_)) => syntax(self.place(), &format!("expected {expected}")),
-            Ok(None) => self.place().error("the JSON is cut off: copy or export the file again"),
-            Err(error) => error,
+        if !self.take(byte)? {
+            return Err(syntax(self.place(), &format!("expected {}", shown([byte]))));
         }
+        Ok(())
     }
 
     /// Reads the name of a member, and the colon after it.
@@ -113,41 +87,54 @@ impl<R: BufRead> Scanner<R> {
 
     /// Reads a value, checks it, and returns it in the form of [`compact`].
     pub(super) fn value(&mut self) -> io::Result<String> {
-        if matches!(self.peek()?, None | Some(b',' | b']' | b'}')) {
-            return Err(self.unexpected("a value instead of this comma or bracket"));
+        if matches!(self.peek()?, Some(b',' | b']' | b'}')) {
+            return Err(syntax(self.place(), "expected a value instead of this comma or bracket"));
         }
-        let (begin, mut raw, mut nesting) = (self.lines, Vec::new(), Nesting::default());
-        while raw.len() <= ROW_BYTES_MAX {
-            let buffer = self.text.fill_buf()?;
-            let end = nesting.end_in(buffer).or(buffer.is_empty().then_some(0));
-            let part = &buffer[..end.unwrap_or(buffer.len())];
-            let length = part.len();
-            self.lines.add(part);
-            raw.extend(part);
-            self.text.consume(length);
-            if end.is_some() {
-                break;
+        let parsed = loop {
+            let rest = &self.window[self.used..];
+            let parsed = value_length(rest);
+            let end = parsed.as_ref().map_or_else(|error| offset(error, rest), |length| *length);
+            // At the end of the window, both a number and an error may only be cut off.
+            if end < rest.len() || !self.read_more()? {
+                break parsed;
             }
-        }
-        let place = begin.place();
-        match serde_json::from_slice::<IgnoredAny>(&raw) {
-            Ok(_) => Ok(compact(&String::from_utf8_lossy(&raw))),
-            Err(error) if !error.is_eof() => Err(located(&error, &raw, begin)),
-            Err(_) if raw.len() > ROW_BYTES_MAX => Err(place.error(format_args!(
+        };
+        let rest = &self.window[self.used..];
+        match parsed {
+            Ok(length @ 1..) => {
+                let value = compact(&String::from_utf8_lossy(&rest[..length]));
+                self.consume(length);
+                Ok(value)
+            }
+            Err(error) if offset(&error, rest) == ROW_BYTES_MAX => Err(self.place().error(format_args!(
                 "the object is longer than {}: if the rows are inside it, take them out with `jq -c '.MEMBER[]'`",
                 bytes(ROW_BYTES_MAX as u64)
             ))),
-            Err(_) => Err(place.error("the JSON is cut off: copy or export the file again")),
+            Err(error) if !error.is_eof() => Err(located(&error, rest, self.lines)),
+            _ => Err(self.place().error(CUT_OFF)),
         }
     }
+}
+
+/// The length of the value at the start of `json`, or 0 if there is none.
+///
+/// `RawValue` would need a feature that also changes how the gateway and scripts parse their JSON.
+fn value_length(json: &[u8]) -> serde_json::Result<usize> {
+    let mut values = serde_json::Deserializer::from_slice(json).into_iter::<IgnoredAny>();
+    values.next().transpose()?;
+    Ok(values.byte_offset())
+}
+
+/// The number of bytes that the parser had read of `json` when it failed.
+fn offset(error: &serde_json::Error, json: &[u8]) -> usize {
+    let above = json.split_inclusive(|byte| *byte == b'\n').take(error.line().saturating_sub(1));
+    above.map(<[u8]>::len).sum::<usize>() + error.column()
 }
 
 /// The error of the parser for the value `raw`, with its line in the file and the text around it.
 fn located(error: &serde_json::Error, raw: &[u8], begin: LineCount) -> io::Error {
     const AROUND: usize = 12;
-    let above = raw.split_inclusive(|byte| *byte == b'\n').take(error.line().saturating_sub(1));
-    let at = above.map(<[u8]>::len).sum::<usize>() + error.column();
-    let at = at.saturating_sub(1).min(raw.len());
+    let at = offset(error, raw).saturating_sub(1).min(raw.len());
     let mut lines = begin;
     lines.add(&raw[..at]);
     let near = String::from_utf8_lossy(&raw[at.saturating_sub(AROUND)..raw.len().min(at + AROUND)]);
@@ -171,7 +158,7 @@ fn compact(mut json: &str) -> String {
     loop {
         let (plain, rest) = json.split_at(json.find('"').unwrap_or(json.len()));
         compact.extend(plain.split_ascii_whitespace());
-        let Some(end) = Nesting::default().end_in(rest.as_bytes()) else { return compact };
+        let Ok(end @ 1..) = value_length(rest.as_bytes()) else { return compact };
         let (string, rest) = rest.split_at(end);
         match string.contains('\\').then(|| serde_json::from_str::<String>(string)) {
             Some(Ok(text)) => write_quoted(&text, &mut compact),
@@ -185,7 +172,7 @@ fn compact(mut json: &str) -> String {
 pub(super) fn parts(json: &str) -> impl Iterator<Item = &str> {
     let mut rest = json.get(1..).unwrap_or_default();
     std::iter::from_fn(move || {
-        let end = Nesting::default().end_in(rest.as_bytes()).filter(|end| *end > 0)?;
+        let end = value_length(rest.as_bytes()).ok().filter(|end| *end > 0)?;
         let part = rest.get(..end)?;
         // Also cuts off the colon, comma or bracket after the part.
         rest = rest.get(end + 1..)?;
@@ -226,8 +213,6 @@ pub(super) fn members(json: &str) -> Result<Vec<(Arc<str>, Cell)>, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::BufReader;
-
     use proptest::prelude::*;
     use serde_json::{Value, json};
 
@@ -238,12 +223,12 @@ mod tests {
         #[test]
         fn layout_and_buffers_do_not_change_an_object(
             texts in prop::collection::btree_map(".{0,4}", r#"[ "\\{}\[\],:\né]{0,6}"#, 0..4),
-            buffer in 1..9_usize,
+            first_block in 0..200_usize,
         ) {
             let mut object = json!(texts);
             object["nested"] = json!([texts, -1.5, null, {}]);
-            let text = format!("{object:#} {object}");
-            let mut scanner = Scanner::new(BufReader::with_capacity(buffer, text.as_bytes()));
+            let text = format!("{}{object:#} {object}", " ".repeat(BLOCK_BYTES - first_block));
+            let mut scanner = Scanner::new(text.as_bytes());
             for _ in 0..2 {
                 let cells = members(&scanner.value().unwrap()).unwrap();
                 let row = Row { place: scanner.place(), cells };
@@ -251,5 +236,25 @@ mod tests {
             }
             prop_assert_eq!(scanner.peek().unwrap(), None);
         }
+    }
+
+    #[test]
+    fn window_may_end_anywhere_in_a_value() {
+        for value in ["-12.50e+10", "false", r#"{"é😀":[-1.0e-7,null,"\u0000\n"]}"#] {
+            for first_block in 0..=value.len() {
+                let text = format!("{}{value},", " ".repeat(BLOCK_BYTES - first_block));
+                let mut scanner = Scanner::new(text.as_bytes());
+                assert_eq!(scanner.value().unwrap(), value);
+                scanner.expect(b',').unwrap();
+            }
+        }
+    }
+
+    #[test]
+    fn endless_value_is_refused() {
+        let mut scanner = Scanner::new(b"\n[\"".chain(io::repeat(b'a')));
+        let refusal = scanner.value().unwrap_err().to_string();
+        assert!(refusal.starts_with("line 2: the object is longer than 32"), "{refusal}");
+        assert_eq!(scanner.window.len(), ROW_BYTES_MAX);
     }
 }
