@@ -9,7 +9,7 @@ use dynkv_admin::text::count;
 use super::decode::{Reader, Text};
 use super::options::RowOptions;
 use super::records::{Record, Records, filled, is_blank, is_space};
-use super::row::{Cell, Place, Row, is_like, letters, listed, repeated, shown};
+use super::row::{Cell, Place, Row, invalid, is_like, letters, listed, repeated, shown};
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header is among this many first rows that are not empty.
@@ -53,6 +53,9 @@ impl Table {
         });
         // Of equally good ones, the first. A head of nothing but delimiters has no layout.
         let layouts: Result<Vec<Layout>, u8> = layouts.rev().collect();
+        if options.header.len() > 1 {
+            check_delimiter(layouts.as_deref().unwrap_or_default())?;
+        }
         let best = layouts.map(|all| all.into_iter().max_by_key(|layout| layout.fit));
         let (delimiter, layout) = match best {
             Ok(Some(layout)) => (layout.delimiter, Some(layout)),
@@ -284,6 +287,25 @@ impl Layout {
             && later_cells.all(|cell| has_space(cell) || needs_quotes(cell));
         Some(Layout { delimiter, title_rows, is_spaced, fit })
     }
+}
+
+/// Refuses to choose between two delimiters if no header tells them apart, as in `1001;4,20`.
+fn check_delimiter(layouts: &[Layout]) -> io::Result<()> {
+    let fitting_rows = |layout: &&Layout| layout.fit.2;
+    let Some(best) = layouts.iter().max_by_key(fitting_rows) else { return Ok(()) };
+    // Commas are common in text. Another delimiter that fits most rows may have a faulty row.
+    let rival = layouts.iter().find(|other| {
+        ![b',', best.delimiter].contains(&other.delimiter)
+            && fitting_rows(other) * 2 > fitting_rows(&best)
+    });
+    let Some(rival) = rival else { return Ok(()) };
+    let name =
+        |it: &Layout| if it.delimiter == b'\t' { "tab".into() } else { shown([it.delimiter]) };
+    Err(invalid(format!(
+        "its rows have as many cells as --columns names with either of two delimiters: add --delimiter {} or --delimiter {}",
+        name(rival),
+        name(best)
+    )))
 }
 
 fn has_keys(row: &[String], keys: &[String]) -> bool {

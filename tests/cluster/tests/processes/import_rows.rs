@@ -224,6 +224,25 @@ fn ambiguous_files_get_one_message() {
 }
 
 #[test]
+fn two_delimiters_need_a_header_or_the_option() {
+    let options = "--columns id,price --key id --value price";
+    let pair = json!({"key": "1001", "value": "4,20"});
+    for (delimiter, name) in [(";", "';'"), ("\t", "tab"), ("|", "'|'")] {
+        let rows = "1001;4,20\n1002;3,50\n".replace(';', delimiter);
+        for file in [rows.clone(), format!("{rows}net, in EUR\n")] {
+            import(file, &format!("--bucket b --dry-run {options}"))
+                .fails(2, &format!("add --delimiter {name} or --delimiter ','"));
+        }
+        let named = format!("{options} --delimiter {}", name.trim_matches('\''));
+        assert_eq!(first(&rows, &named)[0], pair);
+        assert_eq!(first(format!("{rows}1003{delimiter}5\n"), options)[0], pair);
+    }
+    import("1\ta;b\n", &format!("--bucket b --dry-run {options}")).fails(2, "--delimiter tab");
+    assert_eq!(first("1,a;b\n2,c\n", options)[0], json!({"key": "1", "value": "a;b"}));
+    assert_eq!(first("a;b\nc\n", "--columns k --key k")[0]["key"], "a;b");
+}
+
+#[test]
 fn first_of_two_joined_tables_is_no_title() {
     for (header, rows) in [("k,v", 20), ("k,v", 1), ("k", 2), ("k,v,", 2), ("id,v", 20)] {
         let row = |n| header.replace(['k', 'v'], &format!("{n}")) + "\n";
