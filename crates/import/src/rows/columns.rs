@@ -10,17 +10,20 @@ use dynkv_admin::text::count;
 use dynkv_client::proto::Lifetime;
 
 use super::file::Format;
-use super::lifetime;
 use super::options::{Leased, RowOptions};
 use super::row::{Cell, Row, is_like, listed, shown};
 use super::scanner::{members, parts};
+use super::{date, lifetime};
 use crate::Version;
 
 const JSON: &str = "application/json";
 /// The labels that spreadsheets give to a row of sums.
 const TOTALS: [&[u8]; 3] = [b"total", b"grand total", b"sum"];
 /// The members in which mongoexport wraps an id, a number or a date, as in `{"$oid": "65f0"}`.
-const WRAPPERS: [&str; 5] = ["$oid", "$uuid", "$numberInt", "$numberLong", "$date"];
+const WRAPPERS: [&str; 7] =
+    ["$oid", "$uuid", "$numberInt", "$numberLong", "$numberDouble", "$numberDecimal", "$date"];
+/// A list of rows is searched this far below a member, as in `{"Responses": {"Orders": [...]}}`.
+const LIST_LEVELS_MAX: usize = 1;
 
 /// A property of some rows that the user may not expect, although it is not ambiguous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -279,15 +282,24 @@ impl Columns {
 
 /// The text inside one of the [`WRAPPERS`], or else the cell itself.
 pub(super) fn unwrapped(cell: &Cell) -> Cow<'_, Cell> {
-    if let Cell::Json(json) = cell
-        && json.starts_with("{\"$")
-        && parts(json).count() == 2
-        && let Some((name, text @ Cell::Text(_))) = members(json).ok().and_then(|mut it| it.pop())
-        && WRAPPERS.contains(&&*name)
-    {
-        return Cow::Owned(text);
+    let text = match wrapper(cell) {
+        Some((_, Cell::Text(text))) => Some(text),
+        // Here a number always counts milliseconds, and may have a wrapper of its own.
+        Some((name, ms)) if &*name == "$date" => {
+            date::of_ms(wrapper(&ms).map_or(ms, |(_, inner)| inner).bytes())
+        }
+        _ => None,
+    };
+    text.map_or(Cow::Borrowed(cell), |text| Cow::Owned(Cell::Text(text)))
+}
+
+/// The only member of an object, if that is one of the [`WRAPPERS`].
+fn wrapper(cell: &Cell) -> Option<(Arc<str>, Cell)> {
+    let Cell::Json(json) = cell else { return None };
+    if !json.starts_with("{\"$") || parts(json).count() != 2 {
+        return None;
     }
-    Cow::Borrowed(cell)
+    members(json).ok()?.pop().filter(|(name, _)| WRAPPERS.contains(&&**name))
 }
 
 /// Whether `text` is like `1.23457E+12`, which a spreadsheet makes of a long number.
@@ -319,14 +331,7 @@ fn required<'a>(row: &'a Row, name: &str, role: &str, fix: &str) -> Result<&'a C
         Some(cell) if cell.is_null() => Err(format!("the {role} {} is null: {fix}", shown(name))),
         Some(cell) => Ok(cell),
         None => {
-            let mut cells = row.cells.iter();
-            let list = cells.find(|(_, it)| it.is_nested() && it.bytes().starts_with(b"[{"));
-            let inner = list.map_or_else(String::new, |(name, _)| {
-                format!(
-                    "; if the rows are in {}, take them out with `jq -c '.MEMBER[]'`",
-                    shown(&**name)
-                )
-            });
+            let inner = inner_rows(row).map_or_else(String::new, |advice| format!("; {advice}"));
             Err(format!(
                 "the object has no member {} for the {role}, only {}: {fix}{inner}",
                 shown(name),
@@ -334,4 +339,27 @@ fn required<'a>(row: &'a Row, name: &str, role: &str, fix: &str) -> Result<&'a C
             ))
         }
     }
+}
+
+/// Says how to take out the first list of objects in `row`, which may be the rows of the file.
+pub(super) fn inner_rows(row: &Row) -> Option<String> {
+    row.cells.iter().find_map(|(name, cell)| {
+        let filter = shown(list_filter(name, cell, LIST_LEVELS_MAX)?);
+        Some(format!("if the rows are in {}, take them out with `jq -c {filter}`", shown(&**name)))
+    })
+}
+
+/// The filter of jq that yields the objects of a list in a member, or up to `levels` below it.
+fn list_filter(name: &str, cell: &Cell, levels: usize) -> Option<String> {
+    let Cell::Json(json) = cell else { return None };
+    // The input of `aws dynamodb batch-write-item` wraps each item.
+    let rest = if json.starts_with(r#"[{"PutRequest":"#) {
+        "[].PutRequest".into()
+    } else if json.starts_with("[{") {
+        "[]".into()
+    } else {
+        let levels = levels.checked_sub(1)?;
+        members(json).ok()?.iter().find_map(|(name, cell)| list_filter(name, cell, levels))?
+    };
+    Some(format!(".{name:?}{rest}"))
 }

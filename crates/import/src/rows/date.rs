@@ -1,5 +1,6 @@
 //! Dates in the spellings that have one meaning: the year first, or the month as a word.
 
+use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
 use jiff::fmt::temporal::Pieces;
 
@@ -25,6 +26,12 @@ pub(super) fn date(text: &str) -> Option<(u64, bool)> {
     let offset = pieces.to_numeric_offset();
     let offset_ms = offset.map_or(0, |offset| i128::from(offset.seconds()) * 1000);
     Some(((local.as_millis() - offset_ms).try_into().ok()?, offset.is_none()))
+}
+
+/// The date in UTC for a number of milliseconds since 1970.
+pub(super) fn of_ms(number: &[u8]) -> Option<String> {
+    let ms = str::from_utf8(number).ok()?.parse().ok()?;
+    Some(format!("{}Z", EPOCH.checked_add(SignedDuration::from_millis(ms)).ok()?))
 }
 
 /// Whether `text` begins like `04/03/2031`, which is in March or in April.

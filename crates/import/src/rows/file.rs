@@ -32,7 +32,7 @@ pub(super) struct RowFile {
     parser: Parser,
     pub(super) format: Format,
     /// The first object, which was read to recognise the format.
-    ahead: Option<Row>,
+    pub(super) ahead: Option<Row>,
     /// With `--members`: a row for each remaining member of the latest object.
     members: Option<VecDeque<Row>>,
 }

@@ -10,13 +10,14 @@ use std::sync::Arc;
 use data_encoding::BASE64;
 use dynkv_admin::text::{printable, quoted};
 
-use super::columns::unwrapped;
+use super::columns::{inner_rows, unwrapped};
 use super::decode::Text;
 use super::file::{Format, RowFile};
 use super::input::Input;
 use super::options::RowOptions;
 use super::row::{Cell, is_like, letters, listed, shown};
-use super::{Rows, lifetime, trial};
+use super::trial::{self, Trial};
+use super::{Rows, lifetime};
 
 /// So many rows of a table are searched for an example of each column.
 const TABLE_ROWS_MAX: usize = 1000;
@@ -55,11 +56,17 @@ impl Reading {
 pub(super) fn propose(source: &Arc<Rows>, input: &Input, file: RowFile) -> io::Result<String> {
     let given = &source.options;
     let is_table = file.table().is_some();
+    let inner_rows = file.ahead.as_ref().and_then(inner_rows);
     let sample = Sample::of(file);
     if is_table && let Some(problem) = no_table(input, given, &sample.names)? {
         return Ok(format!("it is no table, {problem}"));
     }
     let what = sample.describe();
+    if let Some(inner_rows) = inner_rows.filter(|_| sample.may_be_dictionary()) {
+        return Ok(format!(
+            "it is {what}: name the bucket and the key; {inner_rows}; to store each member as one value, add `--members --key key --value value`"
+        ));
+    }
     let plain = Reading { options: given.clone(), remarks: Vec::new() };
     let mut readings =
         if is_table { of_table(source, input, &plain)? } else { sample.readings(&plain) };
@@ -82,11 +89,22 @@ pub(super) fn propose(source: &Arc<Rows>, input: &Input, file: RowFile) -> io::R
     let Some((first, best)) = tried.first() else { return Ok("it has no rows".into()) };
     if let Some(refusal) = &best.refusal {
         let options = first.options.typed();
-        return Ok(if is_table {
-            format!("it is no table, or a faulty one: as {what}, `{options}` fails: {refusal}")
-        } else {
-            format!("it is {what}: name the bucket and the key; `{options}` fails: {refusal}")
-        });
+        if !is_table {
+            return Ok(format!(
+                "it is {what}: name the bucket and the key; `{options}` fails: {refusal}"
+            ));
+        }
+        // The header is only a guess, so its faults may not be those of the file.
+        let headless = tried.iter().find(|(reading, _)| reading.options.header != given.header);
+        let without_header = match headless {
+            Some((reading, Trial { refusal: Some(refusal), .. })) => {
+                format!("without a header, `{}` fails: {refusal}; ", reading.options.typed())
+            }
+            _ => String::new(),
+        };
+        return Ok(format!(
+            "it is no table, or a faulty one: {without_header}as {what}, `{options}` fails: {refusal}"
+        ));
     }
     if tried.len() == 1 {
         let command = command(first);

@@ -164,16 +164,21 @@ impl Table {
         if !self.has_header {
             let columns = self.header.len();
             let is_first = self.first_cells.replace(columns).is_none();
-            return match cells.len() == columns {
-                true if is_first && self.is_header(cells) => {
-                    Err("the row is a header: leave out --columns".into())
-                }
-                true => Ok(()),
-                false => Err(format!(
-                    "the row has {}, and --columns names {columns}: name each column",
+            if cells.len() != columns {
+                let other = if is_first {
+                    format!("--columns names {columns}: name each column")
+                } else {
+                    format!("the first row has {columns}: give all rows the same number of cells")
+                };
+                return Err(format!(
+                    "the row has {}, and {other}",
                     count(cells.len() as u64, "cell")
-                )),
-            };
+                ));
+            }
+            if is_first && self.is_header(cells) {
+                return Err("the row is a header: leave out --columns".into());
+            }
+            return Ok(());
         }
         let (header, line) = (&self.header, self.header_place.line);
         let named = header.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);

@@ -289,6 +289,53 @@ fn files_of_pandas_r_and_mongoexport_are_read() {
 }
 
 #[test]
+fn every_date_of_mongoexport_is_read() {
+    let row = |date: &str| format!(r#"{{"k":1,"t":{{"$date":{date}}}}}"#);
+    for (date, ms) in [
+        (r#"{"$numberLong":"4102444800123"}"#, 4_102_444_800_123_u64),
+        ("4102444800123", 4_102_444_800_123),
+        (r#"{"$numberLong":"253402300799000"}"#, 253_402_300_799_000),
+    ] {
+        assert_eq!(first(row(date), "--key k --expires-column t")[0]["expires_ms"], ms, "{date}");
+        import(row(date), "--bucket b --key k --ttl-column t").fails(2, "is a date");
+    }
+    // As seconds, this would be the year 2100.
+    import(row(r#"{"$numberLong":"4102444800"}"#), "--bucket b --key k --expires-column t")
+        .fails(2, "the expiry '1970-02-17T11:34:04.8Z' is not a clear date from 1973");
+    let numbers = r#"{"k":{"$numberDecimal":"1.10"},"t":{"$numberDouble":"60.0"}}"#;
+    let entry = &first(numbers, "--key k --ttl-column t")[0];
+    assert_eq!((&entry["key"], &entry["ttl_ms"]), (&json!("1.10"), &json!(60_000)));
+}
+
+#[test]
+fn rows_inside_an_object_are_pointed_out() {
+    let item = r#"{"k":{"S":"a"}}"#;
+    let request = format!(r#"{{"Item":{item}}}"#);
+    let batch = format!(r#"{{"My-Orders":[{{"PutRequest":{request}}}]}}"#);
+    for (file, filter) in [
+        (batch.clone(), r#"."My-Orders"[].PutRequest"#),
+        (format!(r#"{{"RequestItems":{batch}}}"#), r#"."RequestItems"."My-Orders"[].PutRequest"#),
+        (format!(r#"{{"Responses":{{"T":[{item}]}},"Next":{{}}}}"#), r#"."Responses"."T"[]"#),
+        (r#"{"total":1,"data":[{"k":"a"}]}"#.into(), r#"."data"[]"#),
+    ] {
+        for options in ["", "--bucket b --key k"] {
+            import(&file, options).fails(2, &format!("take them out with `jq -c '{filter}'`"));
+        }
+    }
+    assert_eq!(first(request, "--key k"), json!([object("a", r#"{"k":"a"}"#)]));
+}
+
+#[test]
+fn rows_of_different_lengths_are_named() {
+    let message = "line 2: the row has 2 cells, and the first row has 3";
+    for file in ["al,x,y\nal,y\n", "al,x,x\nbo,y\n", "1,a,b\n2,1\n3,d,e,f\n"] {
+        let cause = format!("without a header, `--columns c1,c2,c3 --key c1` fails: {message}");
+        import(file, "").fails(2, &cause);
+        import(file, "--bucket b --columns k,v,w --key k").fails(2, message);
+    }
+}
+
+#[test]
 fn dynamodb_tells_attributes_apart_by_case() {
     let item = |key: &str, name: &str| {
         json!({"Item": {"k": {"S": key}, name: {"N": "4102444800"}}}).to_string()
