@@ -139,7 +139,8 @@ struct Stamp {
 /// The contents of `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    pub(crate) format: u32,
+    /// The format of the directory.
+    pub format: u32,
     cluster: String,
     pub(crate) node: String,
     pub(crate) disk: u64,
