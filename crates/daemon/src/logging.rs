@@ -16,6 +16,9 @@ use crate::messages;
 /// The environment variable that holds the filter.
 const VARIABLE: &str = "DYN_LOG";
 
+/// In a filter, `dynkv_node` stands for all these.
+const NODE_CRATES: [&str; 4] = ["dynkv_node", "dynkv_replica", "dynkv_datadir", "dynkv_store"];
+
 /// The filter of the running log.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
@@ -124,13 +127,17 @@ pub(crate) fn parse(source: &str, filter: &str) -> Result<Targets, DaemonError> 
     let mut parts = Vec::new();
     for part in filter.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (target, text) = part.rsplit_once('=').unwrap_or(("", part));
-        parts.push(match (target.trim(), level(text)) {
-            ("", Ok(level)) => level.to_string(),
-            (target, Ok(level)) => format!("{target}={level}"),
-            // The library takes any other word for a module, and then logs nothing else.
-            ("", Err(_)) if is_module(part) => part.to_owned(),
+        let (target, level) = match (target.trim(), level(text)) {
+            (target, Ok(level)) => (target, level),
+            // Any other word would be taken for a module, and then nothing else would be logged.
+            ("", Err(_)) if is_module(part) => (part, LevelFilter::TRACE),
             _ => return Err(invalid(format!("{text:?} is no level"))),
-        });
+        };
+        match target {
+            "" => parts.push(level.to_string()),
+            "dynkv_node" => parts.extend(NODE_CRATES.map(|name| format!("{name}={level}"))),
+            _ => parts.push(format!("{target}={level}")),
+        }
     }
     parts.join(",").parse().map_err(|error: ParseError| invalid(error.to_string()))
 }
@@ -177,7 +184,10 @@ mod tests {
     fn unknown_levels_are_refused() {
         for (typed, meant) in [
             ("warning", "warn"),
-            ("WARNING, dynkv_node = Debug,", "warn,dynkv_node=debug"),
+            (
+                "WARNING, dynkv_node = Debug,dynkv_store=off,",
+                "warn,dynkv_node=debug,dynkv_replica=debug,dynkv_datadir=debug,dynkv_store=off",
+            ),
             ("off,quinn=warning", "off,quinn=warn"),
             ("dynkv_node::gc", "dynkv_node::gc=trace"),
             ("dynkv_node::moves::reconfig::copy=info", "dynkv_node::moves::reconfig::copy=info"),

@@ -10,8 +10,6 @@
 //!  submit(apply) --> queue --> apply(tx) --> ... --> batch --> [fsync] --> done(result)
 //!                              each in turn          one for all that were queued
 //! ```
-//!
-//! Log events have targets below `dynkv_node::storage`, because operators filter by that name.
 
 pub mod durable;
 mod filler;

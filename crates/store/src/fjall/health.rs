@@ -21,8 +21,6 @@ use crate::{
     room::Room,
 };
 
-const LOG_TARGET: &str = "dynkv_node::storage::fjall::health";
-
 /// A write that takes this long counts as stalled. Syncs of healthy disks take milliseconds, on
 /// busy ones a few hundred.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
@@ -101,7 +99,7 @@ impl Health {
     pub(super) fn set_failed(&self, problem: DiskProblem) {
         let mut failure = self.failure();
         if failure.is_none() {
-            tracing::error!(target: LOG_TARGET, %problem, "writes of the last milliseconds may not be on this disk");
+            tracing::error!(%problem, "writes of the last milliseconds may not be on this disk");
             *failure = Some(problem);
         }
     }

@@ -28,8 +28,6 @@ use crate::{
     },
 };
 
-const LOG_TARGET: &str = "dynkv_node::storage::fjall::journal";
-
 const START: u8 = 1;
 const ITEM: u8 = 2;
 const END: u8 = 3;
@@ -97,7 +95,7 @@ impl Journals<'_> {
             return Err(error);
         }
         if let Some(error) = self.journals.iter().find_map(|it| it.unreadable.as_ref()) {
-            tracing::warn!(target: LOG_TARGET, %error, "a page of the journal after the last known sync is unreadable");
+            tracing::warn!(%error, "a page of the journal after the last known sync is unreadable");
         }
         Ok(self)
     }
@@ -189,7 +187,7 @@ impl Journals<'_> {
             let file = File::options().write(true).open(&path)?;
             file.set_len(length)?;
             file.sync_all()?;
-            tracing::warn!(target: LOG_TARGET, journal = %path.display(), length, "an incomplete write after the last known sync was cut off");
+            tracing::warn!(journal = %path.display(), length, "an incomplete write after the last known sync was cut off");
         }
         Ok(Position { journal: last.number, end: last.end() })
     }

@@ -25,8 +25,6 @@ use crate::{
     },
 };
 
-const LOG_TARGET: &str = "dynkv_node::storage::fjall::journal_limit";
-
 /// The key spaces to flush until the oldest journal is gone, and whether each gets a marker first.
 /// Flushes of records cost the most, and often come by themselves. Markers are rarely needed.
 const STEPS: [(&[Space], bool); 3] = [
@@ -159,7 +157,7 @@ impl JournalLimit {
         // On a thread of its own, because the disk must be observed meanwhile.
         self.running = spawn("dynkv-journals", move || {
             if let Err(error) = release_oldest(&levels, bytes) {
-                tracing::warn!(target: LOG_TARGET, ?error, "the oldest journal was not deleted");
+                tracing::warn!(?error, "the oldest journal was not deleted");
             }
         })
         .ok();

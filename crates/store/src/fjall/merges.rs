@@ -43,8 +43,6 @@ use crate::{
     },
 };
 
-const LOG_TARGET: &str = "dynkv_node::storage::fjall::merges";
-
 /// The lowest level. Only a merge into it removes the engine's tombstones.
 pub(super) const LAST: usize = 6;
 
@@ -215,7 +213,7 @@ impl Levels {
             return is_done;
         }
         if !self.has_ended() {
-            tracing::error!(target: LOG_TARGET, ?merged, "a compaction has failed");
+            tracing::error!(?merged, "a compaction has failed");
             // Any other error may stem from a bad block.
             let error = merged.ok().and_then(Result::err).filter(is_disk_full);
             drop(self.health.note(&self.directory, Err(error.unwrap_or(fjall::Error::Poisoned))));
@@ -268,7 +266,9 @@ impl Levels {
             return merged;
         }
         if !self.has_ended() {
-            tracing::warn!(target: LOG_TARGET, "a merge has stopped, because the disk lacks room or its tables have moved");
+            tracing::warn!(
+                "a merge has stopped, because the disk lacks room or its tables have moved"
+            );
             self.remove_unfinished(space);
         }
         Ok(false)

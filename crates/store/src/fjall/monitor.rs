@@ -29,8 +29,6 @@ use crate::{
     },
 };
 
-const LOG_TARGET: &str = "dynkv_node::storage::fjall::monitor";
-
 /// How often free space and stalled writes are checked.
 const PERIOD: Duration = Duration::from_millis(250);
 
@@ -157,14 +155,14 @@ impl Observer {
     fn report(&mut self) {
         let space = self.levels.health.check_space(Purpose::NewValue);
         if let Some(seconds) = note(&mut self.full_since, space.err()) {
-            tracing::info!(target: LOG_TARGET, seconds, "the disk is no longer nearly full");
+            tracing::info!(seconds, "the disk is no longer nearly full");
         }
         let refused = self.levels.health.refuses_all();
         let stalled = refused.filter(|problem| {
             matches!(problem, DiskProblem::Stalled { .. } | DiskProblem::Backlog { .. })
         });
         if let Some(seconds) = note(&mut self.stalled_since, stalled) {
-            tracing::info!(target: LOG_TARGET, seconds, "the disk completes writes again");
+            tracing::info!(seconds, "the disk completes writes again");
         }
     }
 }
@@ -173,7 +171,7 @@ impl Observer {
 fn note(since: &mut Option<Instant>, problem: Option<DiskProblem>) -> Option<u64> {
     match (&problem, *since) {
         (Some(problem), None) => {
-            tracing::warn!(target: LOG_TARGET, "{problem}");
+            tracing::warn!("{problem}");
             *since = Some(Instant::now());
         }
         (None, Some(began)) => {

@@ -32,8 +32,6 @@ use crate::{
     },
 };
 
-const LOG_TARGET: &str = "dynkv_node::storage::fjall::reader";
-
 /// Several threads for requests, so that the disk can work on several reads at once.
 const REQUEST_THREADS: usize = 4;
 
@@ -248,7 +246,7 @@ impl Outlook {
         let since = self.reading_since_ms.get(thread);
         since.inspect(|it| it.store(self.now_ms(), Ordering::Relaxed));
         if catch_unwind(AssertUnwindSafe(read)).is_err() {
-            tracing::error!(target: LOG_TARGET, "a read has panicked: please report the lines above");
+            tracing::error!("a read has panicked: please report the lines above");
         }
         since.inspect(|it| it.store(IDLE, Ordering::Relaxed));
     }

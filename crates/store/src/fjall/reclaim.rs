@@ -33,8 +33,6 @@ use crate::{
     },
 };
 
-const LOG_TARGET: &str = "dynkv_node::storage::fjall::reclaim";
-
 const MIB: u64 = 1024 * 1024;
 
 /// How often the sizes are compared.
@@ -150,7 +148,7 @@ impl Reclaimer {
         let store = self.store.clone();
         self.running = spawn("dynkv-compact", move || {
             if let Err(error) = job(&store) {
-                tracing::warn!(target: LOG_TARGET, ?error, "the space of deleted values was not returned");
+                tracing::warn!(?error, "the space of deleted values was not returned");
             }
         })
         .ok();

@@ -19,16 +19,14 @@ use crate::{
     fjall::{merges::Levels, rewrite::files_in},
 };
 
-const LOG_TARGET: &str = "dynkv_node::storage::fjall::unfinished";
-
 impl Levels {
     /// Removes the unfinished files of a key space. The caller must hold no lock of a level.
     pub(super) fn remove_unfinished(&self, space: Space) {
         match self.try_to_remove_unfinished(space) {
             Ok(0) => {}
-            Ok(files) => tracing::info!(target: LOG_TARGET, files, "removed unfinished files"),
+            Ok(files) => tracing::info!(files, "removed unfinished files"),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "unfinished files stay until the next start");
+                tracing::warn!(%error, "unfinished files stay until the next start");
             }
         }
     }
