@@ -128,7 +128,7 @@ pub use credential::{Credential, RevocationList};
 pub use endpoint::{BindError, Endpoint, RequestBytes};
 pub use expiring::ExpiringList;
 pub use identity::{Identity, IdentityError};
-pub use name::{LABEL_BYTES_MAX, NAME_BUCKETS_MAX, NameError, PeerName, Role};
+pub use name::{NameError, PeerName, Role};
 pub use options::Options;
 pub use right::{Forbidden, Right};
 pub use serve::{Handler, Responder};

@@ -13,10 +13,10 @@ use thiserror::Error;
 pub(crate) const SCHEME: &str = "dynkv://";
 
 /// The maximum length of a cluster's or client's name, in bytes.
-pub const LABEL_BYTES_MAX: usize = 32;
+const LABEL_BYTES_MAX: usize = 32;
 
 /// The maximum number of buckets to which a client can be limited.
-pub const NAME_BUCKETS_MAX: usize = 16;
+const NAME_BUCKETS_MAX: usize = 16;
 
 /// The characters of a bucket's name that a URI cannot have as they are.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

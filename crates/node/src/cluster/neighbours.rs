@@ -31,6 +31,8 @@ pub(crate) fn warnings(membership: &Membership, me: NodeId, nodes: &[NodeId]) ->
 fn options_for_one_host(members: &[&Member]) -> String {
     let Some(first) = members.first() else { return String::new() };
     let (host, zone) = (first.host_id().name(), first.zone_name());
+    // shlex refuses only a NUL, which no argument can contain.
+    let shell_word = |name| shlex::try_quote(name).unwrap_or_default();
     let mut options = Vec::new();
     for member in members {
         if member.host != host {
@@ -41,9 +43,4 @@ fn options_for_one_host(members: &[&Member]) -> String {
         }
     }
     options.join(" ")
-}
-
-fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
-    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -123,7 +123,7 @@ impl Recoveries {
     }
 
     /// The ids that the store `disk` of `node` had before, the latest first.
-    pub fn former_ids(&self, node: NodeId, disk: u64) -> impl Iterator<Item = u64> {
+    pub(crate) fn former_ids(&self, node: NodeId, disk: u64) -> impl Iterator<Item = u64> {
         let before = move |disk: &u64| self.returned.get(&(node, *disk)).copied();
         std::iter::successors(before(&disk), before).take(self.returned.len())
     }

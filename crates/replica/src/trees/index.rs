@@ -104,7 +104,7 @@ pub fn index_value(summary: RecordSummary) -> Bytes {
 }
 
 /// Decodes an index entry.
-pub fn parse_value(mut value: &[u8]) -> Result<RecordSummary, StorageError> {
+pub(crate) fn parse_value(mut value: &[u8]) -> Result<RecordSummary, StorageError> {
     if ![VALUE_BYTES, VALUE_WITH_CUTOFFS_BYTES, VALUE_WITH_HOLLOW_BYTES].contains(&value.len()) {
         return Err(damaged());
     }
