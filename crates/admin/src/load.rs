@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use dynkv_client::Client;
 use dynkv_client::proto::{BucketLoadReply, FailureCode, KeyLoadReply, check_bucket_name};
+use futures_util::FutureExt;
 use serde::Serialize;
 
 use crate::error::AdminError;
-use crate::nodes::{NodeAnswer, Question, answer_time, ask_each, member_ids};
+use crate::nodes::{NodeAnswer, answer_time, ask_each, member_ids};
 
 /// How long [`buckets`] waits for a node.
 const BUCKETS_WITHIN: Duration = Duration::from_millis(700);
@@ -25,10 +26,7 @@ pub const KEYS_MAX: usize = 32;
 /// than a second: a node that has not answered by then is left out.
 pub async fn buckets(client: &Client) -> BucketsLoad {
     let (nodes, limit) = (member_ids(&client.view()), answer_time(client).min(BUCKETS_WITHIN));
-    let ask = |node| -> Question<_> {
-        let client = client.clone();
-        Box::pin(async move { client.bucket_load(node, limit).await })
-    };
+    let ask = |node| client.bucket_load(node, limit).boxed();
     BucketsLoad::of(&ask_each(client, &nodes, ask).await)
 }
 
@@ -52,10 +50,7 @@ pub async fn keys(
         let text = format!("the limit is {limit}: ask for 1 to {KEYS_MAX} keys");
         return Err(AdminError::Invalid(text));
     }
-    let ask = |node| -> Question<_> {
-        let (client, buckets) = (client.clone(), buckets.to_vec());
-        Box::pin(async move { client.key_load(node, buckets, answer_time(&client)).await })
-    };
+    let ask = |node| client.key_load(node, buckets.to_vec(), answer_time(client)).boxed();
     let rows = ask_each(client, &member_ids(&client.view()), ask).await;
     if rows.iter().all(|row| row.answer.is_err()) {
         // A refusal says more than the silence of a node that is down.

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::error::AdminError;
 use crate::live::{self, Live};
-use crate::nodes::{NodeAnswer, Question, REASON_WITHIN, answer_time, ask_each, check_founded};
+use crate::nodes::{NodeAnswer, REASON_WITHIN, answer_time, ask_each, check_founded};
 use crate::report::reports;
 use crate::ring::address_of;
 
@@ -42,10 +42,10 @@ pub async fn report(
         let leaving = homes.iter().filter(|id| !nodes.contains(id));
         let leaving = leaving.filter(|id| view.membership().member(id).is_some());
         let nodes: Vec<NodeId> = nodes.iter().chain(leaving).copied().collect();
-        let ask = |node| -> Question<_> {
+        let ask = |node| {
             let is_down = live.state(&node) == live::State::Down;
             let limit = if is_down { REASON_WITHIN } else { answer_time(client) };
-            Box::pin(client.inspect_key(node, bucket, key.to_vec()).timeout(limit).into_future())
+            client.inspect_key(node, bucket, key.to_vec()).timeout(limit)
         };
         let rows: Vec<Inspected> = ask_each(client, &nodes, ask).await;
         let told = replies(&rows).flat_map(|reply| &reply.details);

@@ -179,7 +179,11 @@ pub async fn compare_all(client: &Client, only: Option<u32>) -> Result<Compariso
 }
 
 /// Reads the root of one partition, or all roots of a node, page by page.
-pub fn trees(client: Client, node: NodeId, partition: Option<u32>) -> Question<TreesReply> {
+pub fn trees(
+    client: Client,
+    node: NodeId,
+    partition: Option<u32>,
+) -> Question<'static, TreesReply> {
     Box::pin(async move {
         let mut ask = client.trees(node).limit(4096);
         if let Some(partition) = partition {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::future::{IntoFuture, pending};
-use std::pin::Pin;
 use std::time::Duration;
 
 use dynkv_client::net::slack::slack;
@@ -87,7 +86,7 @@ pub fn answer_time(client: &Client) -> Duration {
 
 /// The time limit in a view that a person waits for. Each member adds the time of a handshake. A
 /// client with more than the default timeout waits for [`answer_time`].
-pub fn glance_time(client: &Client) -> Duration {
+pub(crate) fn glance_time(client: &Client) -> Duration {
     let members = client.view().membership().members().len() as u64;
     match client.options().timeout > dynkv_client::Options::default().timeout {
         true => answer_time(client),
@@ -96,17 +95,17 @@ pub fn glance_time(client: &Client) -> Duration {
 }
 
 /// A request under way, as the client returns it.
-pub type Question<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
+pub(crate) type Question<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
 /// Asks all of `nodes` at the same time, and waits only briefly for those that are known to be
 /// down. The answers have the order of `nodes`.
-pub async fn ask_each<T, Q>(
+pub async fn ask_each<'q, T, Q>(
     client: &Client,
     nodes: &[NodeId],
     question: impl Fn(NodeId) -> Q,
 ) -> Vec<NodeAnswer<T>>
 where
-    Q: IntoFuture<Output = Result<T, Error>, IntoFuture = Question<T>>,
+    Q: IntoFuture<Output = Result<T, Error>, IntoFuture = Question<'q, T>>,
 {
     Round::new(client).ask(nodes, question).await
 }
@@ -122,13 +121,13 @@ impl Round<'_> {
         Round { client, down: known_down(client).boxed().shared() }
     }
 
-    pub(crate) async fn ask<T, Q>(
+    pub(crate) async fn ask<'q, T, Q>(
         &self,
         nodes: &[NodeId],
         question: impl Fn(NodeId) -> Q,
     ) -> Vec<NodeAnswer<T>>
     where
-        Q: IntoFuture<Output = Result<T, Error>, IntoFuture = Question<T>>,
+        Q: IntoFuture<Output = Result<T, Error>, IntoFuture = Question<'q, T>>,
     {
         let until = Instant::now() + DOWN_ANSWER_WITHIN;
         let Round { client, down } = self;

@@ -9,13 +9,14 @@ use dynkv_client::proto::{
 };
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterView};
+use futures_util::FutureExt;
 use tokio::time::{Instant, timeout};
 
 use crate::condition::ask_witnesses;
 use crate::live::Live;
 use crate::nodes::{
-    NodeAnswer, NodeStatus, Question, Round, answer_time, ask_each, glance_time, holdings,
-    member_ids, members, with_same_members,
+    NodeAnswer, NodeStatus, Round, answer_time, ask_each, glance_time, holdings, member_ids,
+    members, with_same_members,
 };
 use crate::problems::silent_seeds;
 use crate::snapshots::{self, SnapshotsReport};
@@ -98,14 +99,8 @@ impl Survey {
             round.ask(&ids, |node| client.health(node).timeout(limit)),
             round.ask(&ids, |node| client.hints(node).timeout(limit)),
             round.ask(&ids, |node| client.transfers(node).timeout(limit)),
-            round.ask(&ids, |node| -> Question<_> {
-                let client = client.clone();
-                Box::pin(async move { client.redundancy(node, limit).await })
-            }),
-            round.ask(&ids, |node| -> Question<_> {
-                let client = client.clone();
-                Box::pin(async move { client.disk_use(node, limit).await })
-            }),
+            round.ask(&ids, |node| client.redundancy(node, limit).boxed()),
+            round.ask(&ids, |node| client.disk_use(node, limit).boxed()),
         );
         Box::pin(ask_witnesses(client, &mut status, asked)).await;
         let (holdings, view) = (holdings(client, &status).await, client.view());
@@ -132,14 +127,8 @@ impl Survey {
     pub(crate) async fn take_all(client: &Client) -> Survey {
         let (view, limit) = (client.view(), glance_time(client));
         let ids = member_ids(&view);
-        let expiring = ask_each(client, &ids, |node| -> Question<_> {
-            let client = client.clone();
-            Box::pin(async move { client.expiring(node, limit).await })
-        });
-        let refusals = ask_each(client, &ids, |node| -> Question<_> {
-            let client = client.clone();
-            Box::pin(async move { client.refusals(node, limit).await })
-        });
+        let expiring = ask_each(client, &ids, |node| client.expiring(node, limit).boxed());
+        let refusals = ask_each(client, &ids, |node| client.refusals(node, limit).boxed());
         let sizes = Box::pin(async { timeout(limit, usage::report(client, &[])).await.ok()?.ok() });
         let (survey, expiring, refusals, silent_seeds, sizes) = tokio::join!(
             Box::pin(Survey::take(client)),

@@ -96,14 +96,7 @@ pub fn some<T: std::fmt::Display>(items: impl IntoIterator<Item = T>) -> String 
 /// `text` on one line, with control characters escaped: text from files, keys and nodes must not
 /// break the line or control the terminal.
 pub fn one_line(text: &str) -> String {
-    let mut line = String::with_capacity(text.len());
-    for word in text.split_whitespace() {
-        if !line.is_empty() {
-            line.push(' ');
-        }
-        line.push_str(&printable(word));
-    }
-    line
+    Vec::from_iter(text.split_whitespace().map(printable)).join(" ")
 }
 
 /// `text` with control characters escaped.

@@ -69,7 +69,7 @@ impl BucketUsage {
 }
 
 /// The sizes of buckets.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct Usage {
     /// The buckets with records or with a quota, or those that were asked for.
@@ -128,13 +128,7 @@ pub async fn report(client: &Client, buckets: &[String]) -> Result<Usage, Error>
     }
     let view = client.view();
     let mut open: BTreeSet<u32> = view.ring().partitions().ids().map(|it| it.0).collect();
-    let mut usage = Usage {
-        buckets: BTreeMap::new(),
-        partitions: open.len() as u32,
-        partitions_missing: 0,
-        omits_buckets: false,
-        unanswered: Vec::new(),
-    };
+    let mut usage = Usage { partitions: open.len() as u32, ..Usage::default() };
     let (all, mut offers, mut replies) = (open.clone(), Vec::new(), Vec::new());
     for _ in 0..ATTEMPTS {
         offers = ask_offers(client, buckets, &open, &mut usage).await?;

@@ -157,7 +157,7 @@ impl Tickets {
         node: NodeId,
         step: EmptyingStep,
         timeout: Duration,
-    ) -> Question<(TrackEmptyingReply, Instant)> {
+    ) -> Question<'static, (TrackEmptyingReply, Instant)> {
         let mut request = self.begin.clone();
         request.step = step;
         request.ticket =

@@ -29,7 +29,7 @@ pub(crate) use self::access::silent_seeds;
 pub use self::changes::never_ran;
 pub use self::data::{hint_store, of_copies};
 pub use self::garbage::SHORT_GRACE_MS;
-pub use self::nodes::{of_nodes, of_slow};
+pub use self::nodes::of_nodes;
 pub use self::settings::{of_hosts, of_zones};
 pub use self::waiting::Waiting;
 use crate::nodes::NodeAnswer;
@@ -141,7 +141,7 @@ pub async fn report(client: &Client) -> Diagnosis {
 /// The problems of single nodes, which `dyn status` shows beside them.
 pub fn of_members(Survey { view, status, health, live, .. }: &Survey) -> Vec<Problem> {
     let mut problems = of_nodes(view.digest(), view.features(), status, health);
-    problems.extend(of_slow(live, status));
+    problems.extend(nodes::of_slow(live, status));
     apart::explain(live, status, &mut problems);
     changes::explain(live, status, &mut problems);
     problems

@@ -230,7 +230,7 @@ fn of_late(row: &NodeStatus, lacks_name: bool, rows: &[NodeStatus]) -> Problem {
 }
 
 /// The nodes that answer, but whose round trips to all others are long.
-pub fn of_slow(live: &Live, rows: &[NodeStatus]) -> Vec<Problem> {
+pub(super) fn of_slow(live: &Live, rows: &[NodeStatus]) -> Vec<Problem> {
     let answering = rows.iter().filter(|row| row.answer.is_ok()).map(|row| row.info.id);
     let problem = |node| {
         let text = "is slow, with round trips of 300 ms or more";

@@ -20,6 +20,7 @@ use dynkv_client::proto::{
     DeleteSnapshot, FailureCode, Holdings, RedundancyReply, TakeSnapshot, is_snapshot_name,
 };
 use dynkv_client::ring::NodeId;
+use futures_util::FutureExt;
 use tokio::time::sleep;
 
 use super::absent::Coverage;
@@ -30,7 +31,7 @@ use super::nodes::{Snapshot, SnapshotsReport, delete_with, failures, list, probl
 use super::progress::Progress;
 use super::take::{all_written, default_name, new_set, take_set};
 use crate::error::AdminError;
-use crate::nodes::{NodeAnswer, Question, answer_time, ask_each, check_founded, member_ids};
+use crate::nodes::{NodeAnswer, answer_time, ask_each, check_founded, member_ids};
 use crate::text;
 
 /// The default name of a backup begins with this.
@@ -113,11 +114,7 @@ async fn check_disks(
     members: &[NodeId],
 ) -> Result<Vec<NodeAnswer<RedundancyReply>>, AdminError> {
     let limit = answer_time(client);
-    let rows = ask_each(client, members, |node| -> Question<_> {
-        let client = client.clone();
-        Box::pin(async move { client.redundancy(node, limit).await })
-    });
-    let rows = rows.await;
+    let rows = ask_each(client, members, |node| client.redundancy(node, limit).boxed()).await;
     if rows.iter().filter_map(NodeAnswer::answered).any(|(_, reply)| reply.waiting > 0) {
         return Err(refused(
             "partitions wait for lost disks, so a snapshot may lack keys: see `dyn diag`. `dyn snapshot create` and `dyn snapshot fetch` save the remaining data",
