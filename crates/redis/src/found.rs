@@ -53,7 +53,7 @@ impl fmt::Display for Descent {
 }
 
 /// A key as it was read. Times are milliseconds since 1970, by the clocks of the cluster.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Found {
     pub(crate) data: Data,
     pub(crate) expires_ms: u64,
@@ -107,19 +107,7 @@ impl Found {
     }
 
     pub(crate) fn absent(now_ms: u64) -> Found {
-        Found {
-            data: Data::Absent,
-            expires_ms: NEVER,
-            now_ms,
-            descent: Descent::default(),
-            writes: 0,
-            losers_end_ms: None,
-            has_elements: false,
-            is_uneven: false,
-            has_one_life: false,
-            has_own_lifetime: false,
-            is_shared: false,
-        }
+        Found { expires_ms: NEVER, now_ms, ..Found::default() }
     }
 
     /// Whether one write can and should let the whole key end at `expires_ms`.

@@ -10,8 +10,9 @@ pub(crate) const NEVER: u64 = u64::MAX;
 
 pub(crate) type Fields = BTreeMap<Bytes, Bytes>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Data {
+    #[default]
     Absent,
     Value(Value),
     /// At least one field.
