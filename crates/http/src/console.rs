@@ -5,13 +5,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use axum::body::Body;
 use axum::extract::Path;
+use axum::http::StatusCode;
 use axum::http::header::{
-    ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue,
-    IF_NONE_MATCH, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderMap, IF_NONE_MATCH,
+    REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::{Response, StatusCode};
+use axum::response::IntoResponse;
 
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 /// The files are loaded from here.
 pub(crate) const FOLDER: &str = "/console/";
@@ -40,20 +41,17 @@ pub(crate) fn is_wanted(request: &HeaderMap) -> bool {
 }
 
 /// The page itself.
-pub(crate) fn page(request: &HeaderMap) -> Result<Response<Body>, Problem> {
+pub(crate) fn page(request: &HeaderMap) -> Answer {
     file("index.html", request)
 }
 
 /// `GET /console/NAME`
-pub(crate) async fn get(
-    Path(name): Path<String>,
-    request: HeaderMap,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn get(Path(name): Path<String>, request: HeaderMap) -> Answer {
     file(&name, &request)
 }
 
 /// A file, or only status 304 if the browser has it already.
-fn file(name: &str, request: &HeaderMap) -> Result<Response<Body>, Problem> {
+fn file(name: &str, request: &HeaderMap) -> Answer {
     let Some((_, text)) = FILES.iter().find(|(known, _)| *known == name) else {
         let detail = format!("the console has no file {name:?}");
         return Err(Problem::new(StatusCode::NOT_FOUND, "no_path", detail, "Open the page `/`."));
@@ -69,12 +67,9 @@ fn file(name: &str, request: &HeaderMap) -> Result<Response<Body>, Problem> {
     let etag = format!("\"{:016x}\"", hasher.finish());
     let is_known =
         request.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == etag.as_bytes());
-    let mut response = Response::new(if is_known { Body::empty() } else { Body::from(*text) });
-    if is_known {
-        *response.status_mut() = StatusCode::NOT_MODIFIED;
-    }
-    let headers = response.headers_mut();
-    for (name, value) in [
+    let status = if is_known { StatusCode::NOT_MODIFIED } else { StatusCode::OK };
+    let body = if is_known { Body::empty() } else { Body::from(*text) };
+    let headers = [
         (CONTENT_TYPE, content_type),
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -82,13 +77,9 @@ fn file(name: &str, request: &HeaderMap) -> Result<Response<Body>, Problem> {
         // Asked for each time, so that an upgraded node never gets files of two versions mixed.
         (CACHE_CONTROL, "no-cache"),
         (VARY, "accept"),
-    ] {
-        headers.insert(name, HeaderValue::from_static(value));
-    }
-    if let Ok(etag) = HeaderValue::try_from(etag) {
-        headers.insert(ETAG, etag);
-    }
-    Ok(response)
+        (ETAG, &etag),
+    ];
+    Ok((status, headers, body).into_response())
 }
 
 #[cfg(test)]

@@ -125,18 +125,15 @@ impl Gateway {
     /// Creates a gateway to the cluster of `client`. Pass it to
     /// [`Listener::serve`](crate::Listener::serve).
     pub fn new(client: Client, options: Options) -> Gateway {
-        let (budget, metrics) = (Budget::new(options.body_bytes_max), Metrics::new());
-        let waiting = Arc::new(Semaphore::new(WAITING_MAX));
-        let (events, watchers) = (Events::new(), Watchers::new());
         Gateway(Arc::new(Inner {
             client,
             nodes: RwLock::new(options.nodes.clone()),
+            budget: Budget::new(options.body_bytes_max),
             options,
-            budget,
-            waiting,
-            metrics,
-            events,
-            watchers,
+            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+            metrics: Metrics::new(),
+            events: Events::new(),
+            watchers: Watchers::new(),
             was_ready: AtomicBool::new(false),
         }))
     }

@@ -8,6 +8,7 @@ use axum::http::header::{
     IF_NONE_MATCH, TRANSFER_ENCODING,
 };
 use axum::http::{Response, StatusCode};
+use axum::response::IntoResponse;
 use dynkv_client::proto::{ChangeId, ContextToken, Digest, PutId, parse_dot, value_hash};
 use dynkv_client::{Context, Fetched, Sibling, typed};
 
@@ -55,6 +56,17 @@ pub(crate) fn response(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     response.headers_mut().reserve(USUAL_HEADERS);
     response
+}
+
+/// An answer whose body consists of server-sent events.
+pub(crate) fn event_stream(events: Body) -> Response<Body> {
+    let headers = [
+        ("content-type", "text/event-stream"),
+        ("cache-control", "no-store"),
+        // Otherwise nginx holds events back until its buffer is full.
+        ("x-accel-buffering", "no"),
+    ];
+    (headers, events).into_response()
 }
 
 /// The text of a header. `None` if there is none.
@@ -174,8 +186,13 @@ pub(crate) fn parse_tag(text: &str) -> Result<Digest, Problem> {
 }
 
 pub(crate) fn add_tag(headers: &mut HeaderMap, tag: Digest) {
-    if let Ok(tag) = HeaderValue::try_from(tag.to_string()) {
-        headers.insert(TAG, tag);
+    set(headers, TAG, tag.to_string());
+}
+
+/// Sets the header `name`, unless a header cannot hold `value`.
+pub(crate) fn set(headers: &mut HeaderMap, name: HeaderName, value: impl TryInto<HeaderValue>) {
+    if let Ok(value) = value.try_into() {
+        headers.insert(name, value);
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::{Response, StatusCode};
+use axum::response::IntoResponse;
 use data_encoding::{BASE64, DecodeError, HEXLOWER};
 use dynkv_admin::usage::{Accuracy, Overview};
 use dynkv_client::proto::{BucketProperties, Buckets, Field};
@@ -17,6 +18,7 @@ use dynkv_client::{BucketNames, Fetched, Sibling, Stored};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::headers;
 use crate::problem::Problem;
@@ -36,8 +38,14 @@ pub(crate) fn json_response(value: &impl Serialize) -> Response<Body> {
     response
 }
 
+/// An answer with `object`, which holds `part` of the memory budget until it is sent.
+pub(crate) fn held_response(object: &Value, part: OwnedSemaphorePermit) -> Response<Body> {
+    let body = Body::from(crate::limits::held(format!("{object}\n").into(), part));
+    ([(CONTENT_TYPE, HeaderValue::from_static("application/json"))], body).into_response()
+}
+
 /// Adds `"key"`, or `"key_hex"` if the key is not UTF-8.
-pub fn add_key(object: &mut Map<String, Value>, key: &[u8]) {
+pub(crate) fn add_key(object: &mut Map<String, Value>, key: &[u8]) {
     match str::from_utf8(key) {
         Ok(text) => object.insert("key".into(), text.into()),
         Err(_) => object.insert("key_hex".into(), HEXLOWER.encode(key).into()),

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
 
 use crate::access::refused;
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 /// How long a request runs before its credential is checked again. Most have ended by then.
 const GRACE: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ pub(crate) async fn while_in_force(
     credential: Arc<Credential>,
     is_grpc: bool,
     answer: impl Future<Output = Response<Body>>,
-) -> Result<Response<Body>, Problem> {
+) -> Answer {
     let check_at = Instant::now() + GRACE;
     let response = tokio::select! {
         biased;

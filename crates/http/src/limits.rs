@@ -58,16 +58,7 @@ pub(crate) struct Budget {
 }
 
 /// A part of the budget with several owners.
-#[derive(Clone, Debug)]
-pub(crate) struct Part {
-    _part: Arc<OwnedSemaphorePermit>,
-}
-
-impl From<OwnedSemaphorePermit> for Part {
-    fn from(part: OwnedSemaphorePermit) -> Part {
-        Part { _part: Arc::new(part) }
-    }
-}
+pub(crate) type Part = Arc<OwnedSemaphorePermit>;
 
 /// The owner of [`held`] bytes.
 struct Held {

@@ -4,14 +4,13 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use parking_lot::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
+use prometheus_client::registry::{Metric, Registry};
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
@@ -49,7 +48,7 @@ struct OperationLabel {
 }
 
 pub(crate) struct Metrics {
-    registry: Mutex<Registry>,
+    registry: Registry,
     requests: Family<RequestLabels, Counter>,
     seconds: Family<OperationLabel, Histogram>,
     pub(crate) connections: Gauge,
@@ -70,77 +69,55 @@ impl Metrics {
         let seconds = Family::new_with_constructor(
             (|| Histogram::new(exponential_buckets(0.000_1, 2.0, 17))) as fn() -> Histogram,
         );
-        let metrics = Metrics {
-            registry: Mutex::new(Registry::with_prefix("dynkv_http")),
-            requests: Family::default(),
-            seconds,
-            connections: Gauge::default(),
-            connections_max: Gauge::default(),
-            connections_displaced: Counter::default(),
-            connections_over_limit: Counter::default(),
-            handshakes_failed: Counter::default(),
-            crashes: Counter::default(),
-            leaders_left: Counter::default(),
-            body_bytes: Gauge::default(),
-            waiting: Gauge::default(),
-            viewers: Gauge::default(),
-            watches: Gauge::default(),
-        };
-        let mut registry = metrics.registry.lock();
-        let Metrics {
-            requests,
-            seconds,
-            connections,
-            handshakes_failed,
-            crashes,
-            body_bytes,
-            waiting,
-            viewers,
-            ..
-        } = &metrics;
-        registry.register("requests", "HTTP requests, by operation and answer", requests.clone());
+        let mut registry = Registry::with_prefix("dynkv_http");
+        let requests =
+            register(&mut registry, "requests", "HTTP requests, by operation and answer");
         registry.register(
             "request_seconds",
             "Time from a request's arrival until its answer begins",
             seconds.clone(),
         );
-        registry.register("connections", "Open HTTP connections", connections.clone());
-        registry.register(
-            "connections_max",
-            "The gateway's limit of HTTP connections",
-            metrics.connections_max.clone(),
-        );
-        registry.register(
-            "connections_displaced",
-            "Idle connections that were closed at the limit, to make room for new ones",
-            metrics.connections_displaced.clone(),
-        );
-        registry.register(
-            "connections_over_limit",
-            "Connections beyond the gateway's limit, on which only a health probe is answered",
-            metrics.connections_over_limit.clone(),
-        );
-        registry.register(
-            "handshakes_failed",
-            "Connections that ended before TLS was established",
-            handshakes_failed.clone(),
-        );
-        registry.register("crashes", "Connections that a bug has ended", crashes.clone());
-        registry.register(
-            "leaders_left",
-            "Times that the gateway has left a failed node, so that other replicas lead its keys",
-            metrics.leaders_left.clone(),
-        );
-        registry.register(
-            "body_bytes",
-            "Bytes of the bodies of requests and answers in memory",
-            body_bytes.clone(),
-        );
-        registry.register("waiting", "Requests that wait for a change of a key", waiting.clone());
-        registry.register("viewers", "Open streams of /v1/events", viewers.clone());
-        registry.register("watches", "Open watches of buckets", metrics.watches.clone());
-        drop(registry);
-        metrics
+        Metrics {
+            requests,
+            seconds,
+            connections: register(&mut registry, "connections", "Open HTTP connections"),
+            connections_max: register(
+                &mut registry,
+                "connections_max",
+                "The gateway's limit of HTTP connections",
+            ),
+            connections_displaced: register(
+                &mut registry,
+                "connections_displaced",
+                "Idle connections that were closed at the limit, to make room for new ones",
+            ),
+            connections_over_limit: register(
+                &mut registry,
+                "connections_over_limit",
+                "Connections beyond the gateway's limit, on which only a health probe is answered",
+            ),
+            handshakes_failed: register(
+                &mut registry,
+                "handshakes_failed",
+                "Connections that ended before TLS was established",
+            ),
+            crashes: register(&mut registry, "crashes", "Connections that a bug has ended"),
+            leaders_left: register(
+                &mut registry,
+                "leaders_left",
+                "Times that the gateway has left a failed node, so that other replicas lead its \
+                 keys",
+            ),
+            body_bytes: register(
+                &mut registry,
+                "body_bytes",
+                "Bytes of the bodies of requests and answers in memory",
+            ),
+            waiting: register(&mut registry, "waiting", "Requests that wait for a change of a key"),
+            viewers: register(&mut registry, "viewers", "Open streams of /v1/events"),
+            watches: register(&mut registry, "watches", "Open watches of buckets"),
+            registry,
+        }
     }
 
     pub(crate) fn answered(&self, operation: Operation, status: StatusCode, time: Duration) {
@@ -160,11 +137,17 @@ impl Metrics {
     /// The metrics as OpenMetrics text.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
-        let registry = self.registry.lock();
         // Writing to a string cannot fail.
-        let _ = encode(&mut text, &registry);
+        let _ = encode(&mut text, &self.registry);
         text
     }
+}
+
+/// A new metric that `registry` shows.
+fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
 }
 
 /// The OpenMetrics texts of several nodes as one. Each sample gets the label `node`.
@@ -201,12 +184,7 @@ pub(crate) fn merge(texts: &[(String, String)]) -> String {
             }
         }
     }
-    let mut all = String::new();
-    for (_, description, samples) in metrics {
-        all.push_str(&description);
-        all.push_str(&samples);
-    }
-    all
+    metrics.into_iter().map(|(_, description, samples)| description + &samples).collect()
 }
 
 #[cfg(test)]

@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header::{CONTENT_TYPE, HeaderValue};
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{Response, StatusCode};
+use axum::response::IntoResponse;
 use dynkv_admin::hosts::nodes_ever_of;
 use dynkv_client::Client;
 use dynkv_client::proto::PeerStatus;
@@ -53,11 +54,9 @@ pub(crate) async fn removable(Inner { client, nodes, .. }: &Inner) -> Response<B
 }
 
 fn verdict(question: &str, reasons: &[String]) -> Response<Body> {
-    let mut response = json_response(&json!({question: reasons.is_empty(), "reasons": reasons}));
-    if !reasons.is_empty() {
-        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
-    }
-    response
+    let status = if reasons.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, json_response(&json!({question: reasons.is_empty(), "reasons": reasons})))
+        .into_response()
 }
 
 /// Why this process is not ready: none if its nodes serve, have their data, and were connected
@@ -153,10 +152,6 @@ pub(crate) async fn metrics(gateway: &Inner) -> Response<Body> {
     });
     let texts: Vec<_> = join_all(texts).await.into_iter().flatten().collect();
     let text = merge(&texts) + &metrics.text();
-    let mut response = Response::new(Body::from(text));
-    response.headers_mut().insert(
-        CONTENT_TYPE,
-        HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8"),
-    );
-    response
+    let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    ([(CONTENT_TYPE, content_type)], text).into_response()
 }

@@ -58,6 +58,9 @@ pub(crate) struct Problem {
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
 }
 
+/// The result of a handler: its response, or the reason for its failure.
+pub(crate) type Answer = Result<Response<Body>, Problem>;
+
 impl Problem {
     /// A request that was certainly not done.
     pub(crate) fn new(

@@ -34,11 +34,9 @@ use crate::{
     listener::spare::Spare,
     metrics::Operation,
     probes,
-    problem::Problem,
+    problem::{Answer, Problem},
     sites::{check_local, check_own_site},
 };
-
-type Answer = Result<Response<Body>, Problem>;
 
 /// The paths that `GET /` lists.
 const PATHS: &[&str] = &[

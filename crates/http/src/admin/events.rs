@@ -10,8 +10,6 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::body::Body;
-use axum::http::Response;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
 use bytes::Bytes;
 use dynkv_client::LoadSampler;
@@ -24,7 +22,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::reports::make_report;
 use crate::address::Query;
 use crate::gateway::{Inner, Report};
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 use crate::viewers::Latest;
 
 /// How often a report is made. Large ones are made less often, see [`pause_after`].
@@ -54,7 +52,7 @@ fn subscribe(gateway: &Arc<Inner>) -> watch::Receiver<Latest> {
 }
 
 /// Answers with a stream that first has the latest event of each kind, then every change.
-pub(crate) fn stream(gateway: &Arc<Inner>, request: &Parts) -> Result<Response<Body>, Problem> {
+pub(crate) fn stream(gateway: &Arc<Inner>, request: &Parts) -> Answer {
     Query::parse(&request.uri, &[])?;
     let Ok(viewer) = gateway.events.viewers.clone().try_acquire_owned() else {
         return Err(Problem::overloaded("too many viewers follow the events"));
@@ -81,13 +79,7 @@ pub(crate) fn stream(gateway: &Arc<Inner>, request: &Parts) -> Result<Response<B
             }
         }
     });
-    let mut response = Response::new(Body::from_stream(events));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    // Otherwise nginx holds events back until its buffer is full.
-    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
-    Ok(response)
+    Ok(crate::headers::event_stream(Body::from_stream(events)))
 }
 
 /// Makes reports until there are no viewers.
@@ -171,12 +163,7 @@ async fn repeat_load(gateway: &Inner, sender: &watch::Sender<Latest>) {
 fn publish(sender: &watch::Sender<Latest>, name: &'static str, value: &Value) -> usize {
     let event = Bytes::from(format!("event: {name}\ndata: {value}\n\n"));
     let bytes = event.len();
-    sender.send_if_modified(|latest| {
-        latest.events.get(name) != Some(&event) && {
-            latest.events.insert(name, event);
-            true
-        }
-    });
+    sender.send_if_modified(|latest| latest.events.insert(name, event.clone()) != Some(event));
     bytes
 }
 

@@ -5,13 +5,12 @@ use dynkv_admin::load;
 use dynkv_client::net::{PeerName, Right};
 use serde_json::json;
 
-use super::Answer;
 use super::reports::{problem, report_error};
 use crate::access::Caller;
 use crate::address::Query;
 use crate::gateway::Inner;
 use crate::json::json_response;
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 pub(crate) async fn buckets(gateway: &Inner, caller: &Caller, request: &Parts) -> Answer {
     caller.check(Right::Inspect)?;

@@ -6,7 +6,7 @@ pub(crate) mod reports;
 
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{Method, Response, StatusCode};
+use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 use serde_json::Value;
 
@@ -16,11 +16,9 @@ use crate::gateway::{Inner, Report};
 use crate::json::{self, json_response};
 use crate::limits::read_body;
 use crate::playground::Playground;
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 const BODY_BYTES_MAX: usize = 64 * 1024;
-
-type Answer = Result<Response<Body>, Problem>;
 
 /// `GET /v1/status` and the other reports.
 pub(crate) async fn report(gateway: &Inner, report: Report, request: &Parts) -> Answer {

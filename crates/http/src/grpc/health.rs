@@ -1,10 +1,10 @@
 //! The standard health service: whether this process is ready, as `GET /readyz`.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{self, Stream};
+use futures_util::stream::BoxStream;
+use futures_util::stream::{self};
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -18,13 +18,7 @@ use crate::problem::Problem;
 const PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) struct Health {
-    gateway: Arc<Inner>,
-}
-
-impl Health {
-    pub(super) fn new(gateway: Arc<Inner>) -> Health {
-        Health { gateway }
-    }
+    pub(super) gateway: Arc<Inner>,
 }
 
 async fn status(gateway: &Inner) -> ServingStatus {
@@ -56,8 +50,7 @@ impl health_server::Health for Health {
         Ok(Response::new(answer(status(&self.gateway).await)))
     }
 
-    type WatchStream =
-        Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static>>;
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
 
     async fn watch(
         &self,

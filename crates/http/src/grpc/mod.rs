@@ -52,8 +52,8 @@ const STORE: &str = "/dynkv.v1.Store/";
 
 /// Adds the services to a router.
 pub(crate) fn add(router: Router<Arc<Inner>>, gateway: &Arc<Inner>) -> Router<Arc<Inner>> {
-    let store = StoreServer::new(Store::new(gateway.clone()));
-    let health = HealthServer::new(Health::new(gateway.clone()));
+    let store = StoreServer::new(Store { gateway: gateway.clone() });
+    let health = HealthServer::new(Health { gateway: gateway.clone() });
     let router = route(router, store.max_decoding_message_size(MESSAGE_BYTES_MAX));
     let router = route(router, health);
     let reflection = || {

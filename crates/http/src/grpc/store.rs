@@ -41,7 +41,7 @@ use crate::limits::Part;
 use crate::problem::Problem;
 
 pub(super) struct Store {
-    gateway: Arc<Inner>,
+    pub(super) gateway: Arc<Inner>,
 }
 
 /// The messages of an answer.
@@ -53,10 +53,6 @@ fn caller<T>(request: &Request<T>) -> Caller {
 }
 
 impl Store {
-    pub(super) fn new(gateway: Arc<Inner>) -> Store {
-        Store { gateway }
-    }
-
     async fn write<T>(&self, request: Request<T>) -> Result<Response<WriteReply>, Status>
     where
         Write: TryFrom<T, Error = Problem>,

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::Response;
 use axum::http::request::Parts;
 use dynkv_admin::bucket::BucketSettings;
 use dynkv_admin::nodes::{answer_time, late_after_change};
@@ -18,7 +17,7 @@ use crate::gateway::Inner;
 use crate::json::{self, json_response};
 use crate::kv::lifetime;
 use crate::limits::read_body;
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
@@ -26,11 +25,7 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 const KNOWN_TIME: Duration = Duration::from_secs(2);
 
 /// `GET /v1/buckets`, or with `?bucket=BUCKET` for a caller that may read only that one.
-pub(crate) async fn list(
-    gateway: &Inner,
-    caller: &Caller,
-    request: &Parts,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn list(gateway: &Inner, caller: &Caller, request: &Parts) -> Answer {
     let query = Query::parse(&request.uri, &["bucket", "all"])?;
     let (chosen, all) = (query.text("bucket"), query.flag("all")?);
     caller.check(chosen.as_deref().map_or(Right::Inspect, Right::Read))?;
@@ -47,11 +42,7 @@ pub(crate) async fn list(
 }
 
 /// `GET /v1/buckets/BUCKET`, or with `?defaults` the properties that it has until others are set.
-pub(crate) fn get(
-    gateway: &Inner,
-    bucket: &str,
-    request: &Parts,
-) -> Result<Response<Body>, Problem> {
+pub(crate) fn get(gateway: &Inner, bucket: &str, request: &Parts) -> Answer {
     let wants_defaults = Query::parse(&request.uri, &["defaults"])?.flag("defaults")?;
     // No bucket has the empty name, so that name has the defaults.
     let source = if wants_defaults { "" } else { bucket };
@@ -60,12 +51,7 @@ pub(crate) fn get(
     Ok(json_response(&properties))
 }
 
-pub(crate) async fn put(
-    gateway: &Inner,
-    bucket: &str,
-    request: &Parts,
-    body: Body,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn put(gateway: &Inner, bucket: &str, request: &Parts, body: Body) -> Answer {
     Query::parse(&request.uri, &[])?;
     let advice = "Give the properties as one JSON object.";
     let (body, _part) =

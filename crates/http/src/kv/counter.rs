@@ -1,7 +1,6 @@
 //! `GET` and `POST /v1/counter/BUCKET/KEY`: a map with one field that counts.
 
 use axum::body::Body;
-use axum::http::Response;
 use axum::http::request::Parts;
 use dynkv_client::proto::COUNTER_FIELD;
 use serde::Deserialize;
@@ -12,7 +11,7 @@ use crate::gateway::Inner;
 use crate::kv::lifetime::MapLifetime;
 use crate::kv::map::{self, Change, Edit, Id, READ_PARAMETERS};
 use crate::kv::read::{Purpose, ReadOptions, read};
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 /// The edits of a change that resets a counter, adds to it, or does one after the other.
 pub(crate) fn edits(reset: bool, add: Option<i64>) -> Result<Vec<Edit>, Problem> {
@@ -24,11 +23,7 @@ pub(crate) fn edits(reset: bool, add: Option<i64>) -> Result<Vec<Edit>, Problem>
     Ok(reset.into_iter().chain(add).collect())
 }
 
-pub(crate) async fn get(
-    gateway: &Inner,
-    address: Address,
-    request: &Parts,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn get(gateway: &Inner, address: Address, request: &Parts) -> Answer {
     let options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?, &request.headers)?;
     // An addition needs no read, so no header allows a guessed sum.
     let options = ReadOptions { purpose: Purpose::Get, ..options };
@@ -50,12 +45,7 @@ struct ChangeJson {
     window: Option<Value>,
 }
 
-pub(crate) async fn post(
-    gateway: &Inner,
-    address: Address,
-    request: &Parts,
-    body: Body,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn post(gateway: &Inner, address: Address, request: &Parts, body: Body) -> Answer {
     let expected = (&address.bucket[..], r#"{"add":1}"#);
     let (given, options, _part) =
         map::read_change::<ChangeJson>(gateway, expected, request, body).await?;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::Response;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
+use axum::response::IntoResponse;
 use dynkv_admin::AdminError;
 use dynkv_admin::empty::{Emptied, Emptying, Progress};
 use dynkv_client::net::{AUDIT_TARGET, Right};
@@ -22,7 +22,7 @@ use crate::json::merged;
 use crate::kv::list::NDJSON;
 use crate::late;
 use crate::limits::read_body;
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 /// The time between two steps. They also keep proxies from closing the connection.
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -82,7 +82,7 @@ pub(crate) async fn empty(
     bucket: String,
     request: &Parts,
     body: Body,
-) -> Result<Response<Body>, Problem> {
+) -> Answer {
     // If a prefix in the body were ignored, all keys would be deleted.
     if read_body(&gateway.budget, &request.headers, body, 0, "").await.is_err() {
         return Err(Problem::invalid("this request takes no body: put the prefix into the URL"));
@@ -102,9 +102,7 @@ pub(crate) async fn empty(
         };
         Ok::<_, Infallible>(format!("{line}\n"))
     });
-    let mut response = Response::new(Body::from_stream(lines));
-    response.headers_mut().insert(CONTENT_TYPE, NDJSON);
-    Ok(response)
+    Ok(([(CONTENT_TYPE, NDJSON)], Body::from_stream(lines)).into_response())
 }
 
 /// The prefix of the keys to delete. An empty one is probably a variable without a value.

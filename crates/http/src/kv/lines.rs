@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream};
+use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, EXPECT};
 use axum::http::request::Parts;
-use axum::http::{Response, StatusCode};
+use axum::response::IntoResponse;
 use bytes::{Bytes, BytesMut};
 use data_encoding::{BASE64, HEXLOWER_PERMISSIVE};
 use dynkv_client::proto::{DEFAULT_BUCKET, Lifetime, VALUE_BYTES_MAX, check_bucket_name};
@@ -33,7 +34,7 @@ use crate::kv::quorum;
 use crate::kv::read::{Purpose, ReadOptions};
 use crate::kv::write::{NewValue, Write, WriteOptions};
 use crate::limits::{BODY_TIME, Budget, held};
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 /// The longest line: a value in Base64, its key, and a long context.
 const LINE_BYTES_MAX: usize = VALUE_BYTES_MAX as usize / 3 * 4 + 1024 * 1024;
@@ -270,7 +271,7 @@ pub(crate) async fn batch(
     caller: Caller,
     request: &Parts,
     body: Body,
-) -> Result<Response<Body>, Problem> {
+) -> Answer {
     Query::parse(&request.uri, &[])?;
     if request.headers.contains_key(CONTEXT) || Condition::of(&request.headers)?.is_some() {
         return Err(Problem::invalid(
@@ -301,9 +302,7 @@ pub(crate) async fn batch(
     let times = crate::late::times(&request.headers)?;
     let results = batch::run(gateway, caller, operations.boxed(), times, None);
     let results = results.map(|ended| Ok::<_, Infallible>(line(ended)));
-    let mut response = Response::new(Body::from_stream(results));
-    response.headers_mut().insert(CONTENT_TYPE, NDJSON);
-    Ok(response)
+    Ok(([(CONTENT_TYPE, NDJSON)], Body::from_stream(results)).into_response())
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::Response;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use dynkv_client::{Error, List};
 use futures_util::{Stream, StreamExt, stream};
@@ -17,7 +17,7 @@ use crate::address::Query;
 use crate::gateway::Inner;
 use crate::json::add_key;
 use crate::kv::quorum;
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 /// The keys that a node returns at once.
 const PAGE_KEYS: u32 = 1000;
@@ -134,11 +134,7 @@ impl Listing {
     }
 }
 
-pub(crate) async fn list(
-    gateway: &Inner,
-    bucket: &str,
-    request: &Parts,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn list(gateway: &Inner, bucket: &str, request: &Parts) -> Answer {
     let known = ["prefix", "ordered", "from", "before", "after", "limit", "quorum", "timeout"];
     let query = Query::parse(&request.uri, &known)?;
     let limit = query.number("limit")?;
@@ -166,9 +162,7 @@ pub(crate) async fn list(
         list = list.timeout(timeout);
     }
     let lines = pieces(list, limit).await?.map(|piece| Ok::<_, Infallible>(lines(&piece)));
-    let mut response = Response::new(Body::from_stream(lines));
-    response.headers_mut().insert(CONTENT_TYPE, NDJSON);
-    Ok(response)
+    Ok(([(CONTENT_TYPE, NDJSON)], Body::from_stream(lines)).into_response())
 }
 
 fn lines(piece: &Piece) -> Bytes {

@@ -2,7 +2,6 @@
 
 use axum::body::Body;
 use axum::http::Response;
-use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
 use bytes::Bytes;
 use data_encoding::BASE64;
@@ -24,8 +23,8 @@ use crate::kv::lifetime::MapLifetime;
 use crate::kv::quorum;
 use crate::kv::read::{Purpose, ReadOptions, read};
 use crate::kv::write::{WriteOptions, with_options};
-use crate::limits::{self, read_body};
-use crate::problem::Problem;
+use crate::limits::read_body;
+use crate::problem::{Answer, Problem};
 
 /// Enough to remove every field of a full map and to fill it again.
 const EDITS_MAX: usize = 2 * ELEMENTS_MAX;
@@ -233,11 +232,7 @@ fn failed(error: Error, context: Option<MapContext>) -> Problem {
     Problem { more: Some(more.into()), advice: REPEAT, ..problem }
 }
 
-pub(crate) async fn get(
-    gateway: &Inner,
-    address: Address,
-    request: &Parts,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn get(gateway: &Inner, address: Address, request: &Parts) -> Answer {
     let options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?, &request.headers)?;
     let (map, fetched, next_id) = read_map(&gateway.client, &address, options).await?;
     let object = || {
@@ -256,14 +251,11 @@ pub(crate) async fn held(
     address: &Address,
     fetched: &Fetched,
     object: impl FnOnce() -> Value,
-) -> Result<Response<Body>, Problem> {
+) -> Answer {
     let part = gateway.budget.reserve_json(fetched).await?;
     let mut object = json::merged(object(), Expiry::to_json(Expiry::of(fetched)));
     object["home_replicas"] = fetched.homes.into();
-    let text = format!("{}\n", json::of_key(&address.bucket, &address.key, object));
-    let mut response = Response::new(limits::held(text.into(), part).into());
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(response)
+    Ok(json::held_response(&json::of_key(&address.bucket, &address.key, object), part))
 }
 
 /// The body of a `POST`. Unknown members are refused, because ignoring them could lose data.
@@ -346,12 +338,7 @@ pub(crate) fn changed(address: &Address, stored: &Stored, result: Value) -> Resp
     json_response(&json::of_key(&address.bucket, &address.key, json::merged(result, acknowledged)))
 }
 
-pub(crate) async fn post(
-    gateway: &Inner,
-    address: Address,
-    request: &Parts,
-    body: Body,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn post(gateway: &Inner, address: Address, request: &Parts, body: Body) -> Answer {
     let example = r#"{"edits":[{"op":"increment","field":"milk","amount":1}]}"#;
     let (given, options, _part) =
         read_change::<ChangeJson>(gateway, (&address.bucket, example), request, body).await?;

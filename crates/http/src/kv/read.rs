@@ -24,8 +24,7 @@ use crate::headers::{
 use crate::json;
 use crate::kv::{lifetime, quorum};
 use crate::late;
-use crate::limits::held;
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 /// How often a request that waits for a change reads the key.
 pub(crate) const CHANGE_INTERVAL: Duration = Duration::from_millis(250);
@@ -143,11 +142,7 @@ pub(crate) async fn read(
     })
 }
 
-pub(crate) async fn get(
-    gateway: &Inner,
-    address: Address,
-    request: &Parts,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn get(gateway: &Inner, address: Address, request: &Parts) -> Answer {
     let known = ["r", "read_quorum", "pr", "quorum", "timeout", "wait", "touch"];
     let query = Query::parse(&request.uri, &known)?;
     let options = ReadOptions::of(&query, &request.headers)?;
@@ -200,13 +195,10 @@ async fn changed(
 
 /// The answer to a read whose condition fails: 304 if the caller has the current value already.
 fn unmet(condition: &Condition, fetched: &Fetched) -> Response<Body> {
-    let mut response = match condition.matches(&etag(fetched)) {
-        true => {
-            let mut response = Response::new(Body::empty());
-            *response.status_mut() = StatusCode::NOT_MODIFIED;
-            response
-        }
-        false => condition.failure(&etag(fetched)).into_response(),
+    let mut response = if condition.matches(&etag(fetched)) {
+        StatusCode::NOT_MODIFIED.into_response()
+    } else {
+        condition.failure(&etag(fetched)).into_response()
     };
     add_version(&mut response, fetched, context_value(&fetched.context));
     response
@@ -215,9 +207,7 @@ fn unmet(condition: &Condition, fetched: &Fetched) -> Response<Body> {
 /// Adds the headers that describe the versions of a key. `context` is `None` if it does not fit.
 fn add_version(response: &mut Response<Body>, fetched: &Fetched, context: Option<HeaderValue>) {
     let headers = response.headers_mut();
-    if let Ok(etag) = HeaderValue::try_from(etag(fetched)) {
-        headers.insert(ETAG, etag);
-    }
+    headers::set(headers, ETAG, etag(fetched));
     if let Some(context) = context {
         headers.insert(CONTEXT, context);
     }
@@ -233,11 +223,7 @@ fn add_version(response: &mut Response<Body>, fetched: &Fetched, context: Option
     }
 }
 
-async fn respond(
-    gateway: &Inner,
-    address: &Address,
-    fetched: Fetched,
-) -> Result<Response<Body>, Problem> {
+async fn respond(gateway: &Inner, address: &Address, fetched: Fetched) -> Answer {
     let context = context_value(&fetched.context);
     let mut response = match &fetched.siblings[..] {
         [] => absent(address, &fetched).into_response(),
@@ -250,9 +236,7 @@ async fn respond(
                 given => given,
             };
             let headers = response.headers_mut();
-            if let Ok(content_type) = HeaderValue::from_str(content_type) {
-                headers.insert(CONTENT_TYPE, content_type);
-            }
+            headers::set(headers, CONTENT_TYPE, content_type);
             // Values can be web pages. Their scripts must not act for the person who opens them.
             headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
             headers.insert(
@@ -269,13 +253,7 @@ async fn respond(
                 let advice = "The key holds a map or a set: use /v1/map/BUCKET/KEY.";
                 object = json::merged(json!({"advice": advice}), object);
             }
-            let text = format!("{object}\n");
-            let mut response = Response::new(held(text.into(), part).into());
-            *response.status_mut() = StatusCode::MULTIPLE_CHOICES;
-            response
-                .headers_mut()
-                .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            response
+            (StatusCode::MULTIPLE_CHOICES, json::held_response(&object, part)).into_response()
         }
     };
     add_version(&mut response, &fetched, context);

@@ -1,7 +1,6 @@
 //! `POST /v1/touch/BUCKET/KEY`: prolongs a value or a map.
 
 use axum::body::Body;
-use axum::http::Response;
 use axum::http::request::Parts;
 use serde_json::json;
 
@@ -12,14 +11,9 @@ use crate::json::{self, Expiry, json_response};
 use crate::kv::lifetime;
 use crate::kv::read::{Purpose, ReadOptions, absent, read};
 use crate::limits::read_body;
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
-pub(crate) async fn post(
-    gateway: &Inner,
-    address: Address,
-    request: &Parts,
-    body: Body,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn post(gateway: &Inner, address: Address, request: &Parts, body: Body) -> Answer {
     let known = ["ttl", "expires_ms", "r", "read_quorum", "pr", "w", "quorum", "timeout"];
     let query = Query::parse(&request.uri, &known)?;
     let (ttl, expires_ms) = (query.text("ttl"), query.text("expires_ms"));

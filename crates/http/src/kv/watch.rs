@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use axum::http::Method;
+use axum::http::header::HeaderValue;
 use axum::http::request::Parts;
-use axum::http::{Method, Response};
 use bytes::Bytes;
 use dynkv_client::WatchEvent;
 use futures_util::{StreamExt, stream};
@@ -17,7 +17,7 @@ use crate::address::Query;
 use crate::gateway::Inner;
 use crate::json;
 use crate::limits::read_body;
-use crate::problem::Problem;
+use crate::problem::Answer;
 use crate::watchers::{Watched, from_cursor};
 
 /// After this time without events, an empty comment keeps proxies from closing the connection.
@@ -26,12 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(25);
 /// Enough for the cursor of 9,000 nodes with the longest names.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-pub(crate) async fn watch(
-    gateway: &Inner,
-    bucket: String,
-    request: &Parts,
-    body: Body,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn watch(gateway: &Inner, bucket: String, request: &Parts, body: Body) -> Answer {
     let query = Query::parse(&request.uri, &["prefix", "cursor", "skip_existing"])?;
     let prefix = Bytes::copy_from_slice(query.bytes("prefix").unwrap_or_default());
     let mut watch = gateway.client.watch(&bucket).prefix(prefix);
@@ -60,13 +55,7 @@ pub(crate) async fn watch(
         let text = timeout(SILENCE_MAX, events.next()).await.unwrap_or(Some(":\n\n".into()))?;
         Some((Ok::<_, Infallible>(text), events))
     });
-    let mut response = Response::new(Body::from_stream(events));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    // Otherwise nginx holds events back until its buffer is full.
-    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
-    Ok(response)
+    Ok(crate::headers::event_stream(Body::from_stream(events)))
 }
 
 fn text(bucket: &str, watched: Watched) -> String {

@@ -72,20 +72,9 @@ pub(crate) struct Written {
 /// Sets those [`WriteOptions`] of a request of the client that are given.
 macro_rules! with_options {
     ($write:expr, $options:expr) => {{
-        let (mut write, WriteOptions { w, dw, pw, timeout, .. }) = ($write, $options);
-        if let Some(w) = w {
-            write = write.w(w);
-        }
-        if let Some(dw) = dw {
-            write = write.dw(dw);
-        }
-        if let Some(pw) = pw {
-            write = write.pw(pw);
-        }
-        if let Some(timeout) = timeout {
-            write = write.timeout(timeout);
-        }
-        write
+        let options: WriteOptions = $options;
+        let write = dynkv_admin::with_quorum!($write, options);
+        if let Some(timeout) = options.timeout { write.timeout(timeout) } else { write }
     }};
 }
 pub(crate) use with_options;

@@ -1,8 +1,7 @@
 //! `PUT`, `POST` and `DELETE /v1/kv/BUCKET/KEY`: a [`Write`] as an HTTP request.
 
 use axum::body::{Body, HttpBody};
-use axum::http::Response;
-use axum::http::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderValue};
+use axum::http::header::{CONTENT_TYPE, ETAG, HeaderMap};
 use axum::http::request::Parts;
 
 use crate::address::{Address, Query};
@@ -14,16 +13,11 @@ use crate::kv::quorum;
 use crate::kv::write::{NewValue, Write, WriteOptions};
 use crate::late;
 use crate::limits::read_body;
-use crate::problem::Problem;
+use crate::problem::{Answer, Problem};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-pub(crate) async fn put(
-    gateway: &Inner,
-    address: Address,
-    request: &Parts,
-    body: Body,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn put(gateway: &Inner, address: Address, request: &Parts, body: Body) -> Answer {
     let known = ["w", "dw", "pw", "quorum", "timeout", "blind", "if_tag", "ttl", "expires_ms"];
     let query = Query::parse(&request.uri, &known)?;
     let mut write = of_request(address, request, &query)?;
@@ -46,11 +40,7 @@ pub(crate) async fn put(
     respond(gateway, write).await
 }
 
-pub(crate) async fn delete(
-    gateway: &Inner,
-    address: Address,
-    request: &Parts,
-) -> Result<Response<Body>, Problem> {
+pub(crate) async fn delete(gateway: &Inner, address: Address, request: &Parts) -> Answer {
     let query =
         Query::parse(&request.uri, &["w", "dw", "pw", "quorum", "timeout", "blind", "if_tag"])?;
     respond(gateway, of_request(address, request, &query)?).await
@@ -70,7 +60,7 @@ fn of_request(address: Address, request: &Parts, query: &Query) -> Result<Write,
     })
 }
 
-async fn respond(gateway: &Inner, write: Write) -> Result<Response<Body>, Problem> {
+async fn respond(gateway: &Inner, write: Write) -> Answer {
     let (address, is_delete) = (write.address.clone(), write.value.is_none());
     let written = write.run(&gateway.client).await?;
     let mut response = json_response(&written.to_json(&address));
@@ -84,9 +74,7 @@ async fn respond(gateway: &Inner, write: Write) -> Result<Response<Body>, Proble
         true => headers::ABSENT.to_owned(),
         false => etag_of_dot(&written.stored.dot),
     };
-    if let Ok(etag) = HeaderValue::try_from(etag) {
-        headers.insert(ETAG, etag);
-    }
+    headers::set(headers, ETAG, etag);
     Ok(response)
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
-use hyper::body::{Frame, SizeHint};
+use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
@@ -56,29 +56,15 @@ impl Drop for InUse {
     }
 }
 
-/// The body of an answer, which keeps its connection in use. That of a watch may be long silent.
-pub(crate) struct TrackedBody {
-    pub(crate) body: Body,
-    pub(crate) _in_use: InUse,
-}
-
-impl HttpBody for TrackedBody {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+impl InUse {
+    /// The body of an answer, which keeps its connection in use.
+    /// That of a watch may be long silent.
+    pub(crate) fn during(self, body: Body) -> impl HttpBody<Data = Bytes, Error = axum::Error> {
+        // The closure owns `self` until the body is dropped.
+        body.map_err(move |error| {
+            let _in_use = &self;
+            error
+        })
     }
 }
 

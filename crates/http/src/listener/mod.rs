@@ -37,7 +37,7 @@ use crate::{
     http2, lapse,
     limits::{CONNECTIONS_DEFAULT, HEAD_BYTES_MAX, HEAD_TIME, connections_possible},
     listener::{
-        activity::{TrackedBody, TrackedStream},
+        activity::TrackedStream,
         places::{Place, Places},
         socket::Socket,
         spare::{Spare, Spares},
@@ -92,15 +92,8 @@ impl Listener {
         let tcp = TcpListener::bind(address).await?;
         let tokens = Arc::new(RwLock::new(Tokens::new(tokens)));
         let access = Access { tokens: Some(tokens.clone()), origins: Vec::new() };
-        Ok(Listener {
-            tcp,
-            tls: Some(Certificates { tls: Arc::new(RwLock::new(tls)), tokens }),
-            access,
-            is_private: false,
-            port: None,
-            threads: 1,
-            connections_max: CONNECTIONS_DEFAULT,
-        })
+        let tls = Certificates { tls: Arc::new(RwLock::new(tls)), tokens };
+        Ok(Listener::new(tcp, Some(tls), access))
     }
 
     /// A handle with which the certificates can be replaced while the listener serves. `None` for a
@@ -116,15 +109,19 @@ impl Listener {
     /// Those of the system, and an error if `address` can be reached from other machines.
     pub async fn bind_local(address: SocketAddr) -> io::Result<Listener> {
         check_loopback(address)?;
-        Ok(Listener {
-            tcp: TcpListener::bind(address).await?,
-            tls: None,
-            access: Access::default(),
+        Ok(Listener::new(TcpListener::bind(address).await?, None, Access::default()))
+    }
+
+    fn new(tcp: TcpListener, tls: Option<Certificates>, access: Access) -> Listener {
+        Listener {
+            tcp,
+            tls,
+            access,
             is_private: false,
             port: None,
             threads: 1,
             connections_max: CONNECTIONS_DEFAULT,
-        })
+        }
     }
 
     /// Also listens for another protocol, with the same TLS, credentials and limits. It replaces an
@@ -422,8 +419,8 @@ where
     let stream = TrackedStream::new(stream, activity.clone());
     let of_answers = activity.clone();
     let service = service_fn(move |request| {
-        let _in_use = of_answers.begin();
-        service.call(request).map_ok(|answer| answer.map(|body| TrackedBody { body, _in_use }))
+        let in_use = of_answers.begin();
+        service.call(request).map_ok(|answer| answer.map(|body| in_use.during(body)))
     });
     let mut connection = pin!(
         http1::Builder::new()
