@@ -125,7 +125,7 @@ fn per_second(count: u64, window_ms: u64) -> f64 {
 
 impl BucketsLoad {
     /// Makes the report without asking any node.
-    pub fn of(rows: &[NodeAnswer<BucketLoadReply>]) -> BucketsLoad {
+    pub(crate) fn of(rows: &[NodeAnswer<BucketLoadReply>]) -> BucketsLoad {
         let mut report = BucketsLoad::default();
         let mut rates: BTreeMap<&str, Rate> = BTreeMap::new();
         for reply in rows.iter().flat_map(|row| &row.answer) {

@@ -22,7 +22,7 @@ pub struct Sizes {
 
 impl Sizes {
     /// Asks the nodes that have answered in `rows`.
-    pub async fn ask(client: &Client, rows: &[NodeStatus]) -> Sizes {
+    pub(crate) async fn ask(client: &Client, rows: &[NodeStatus]) -> Sizes {
         let (view, statuses) = (client.view(), || rows.iter().flat_map(|row| &row.answer));
         let nodes: Vec<NodeId> = statuses().map(|status| status.node.id).collect();
         let records = statuses().map(|status| status.records).sum::<u64>() as f64;

@@ -3,7 +3,7 @@
 //! Text is text. Keys that are not UTF-8 are written in hexadecimal, as `key_hex`, and such values
 //! in Base64, as `value_base64`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -335,8 +335,8 @@ pub fn bucket_with_ttl(name: &str, buckets: &Buckets) -> Value {
     merged(bucket(name, buckets.get(name)), more)
 }
 
-/// The buckets that contain keys or have properties of their own: `dyn bucket list --json`.
-pub fn buckets(found: &BucketNames, properties: &Buckets) -> Vec<Value> {
+/// The buckets that contain keys or have properties of their own.
+fn listed_names(found: &BucketNames, properties: &Buckets) -> BTreeSet<String> {
     let mut names = found.buckets.clone();
     let set = properties.iter().map(|(name, _)| name).filter(|name| properties.is_set(name));
     let with_ttl = properties.ttls_ms().chain(properties.quotas()).map(|(name, _)| name);
@@ -344,11 +344,11 @@ pub fn buckets(found: &BucketNames, properties: &Buckets) -> Vec<Value> {
     let with_flag = with_flag.chain(properties.with_local_decisions());
     names.extend(set.chain(with_ttl).chain(with_flag).map(str::to_owned));
     names.extend(properties.quorums().map(|(name, _)| name.to_owned()).filter(|it| !it.is_empty()));
-    let has_keys = |name| json!({"has_keys": found.buckets.contains(name)});
-    names.iter().map(|name| merged(bucket_with_ttl(name, properties), has_keys(name))).collect()
+    names
 }
 
-/// Like [`buckets`], with sizes and load. If `chosen` names buckets, the list has exactly those.
+/// The buckets that contain keys or have properties of their own, with sizes and load:
+/// `dyn bucket list --json`. If `chosen` names buckets, the list has exactly those.
 /// With `dead_too`, it also has the buckets with only deleted or expired keys, or requests.
 pub fn buckets_with_sizes(
     Overview { names: found, usage, load, .. }: &Overview,
@@ -356,8 +356,7 @@ pub fn buckets_with_sizes(
     chosen: &[String],
     dead_too: bool,
 ) -> Vec<Value> {
-    let name_of = |bucket: &Value| plain_text(&bucket["bucket"]);
-    let listed = buckets(found, properties).iter().map(name_of).collect::<Vec<_>>();
+    let listed = listed_names(found, properties);
     let counted = usage.buckets.keys().filter(|_| dead_too || !chosen.is_empty());
     let asked = load.buckets.iter().map(|row| &row.bucket).filter(|_| dead_too);
     let names = listed.iter().chain(asked).filter(|_| chosen.is_empty()).chain(counted);
@@ -376,7 +375,7 @@ pub fn buckets_with_sizes(
         });
         merged(bucket_with_ttl(name, properties), more)
     };
-    names.collect::<std::collections::BTreeSet<_>>().into_iter().map(row).collect()
+    names.collect::<BTreeSet<_>>().into_iter().map(row).collect()
 }
 
 /// `text` without the byte order mark that some editors put in front of UTF-8.

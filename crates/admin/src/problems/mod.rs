@@ -116,7 +116,7 @@ impl fmt::Display for Problem {
 
 reports! {
     /// The problems of a cluster.
-    pub struct Diagnosis, pub fn of(client: &Client, survey: &Survey) {
+    pub struct Diagnosis, fn of(client: &Client, survey: &Survey) {
         /// The name of the cluster.
         cluster: String = client.cluster().into(),
         /// The problems, the worst first.

@@ -57,7 +57,7 @@ reports! {
     }
 
     /// The snapshot of one node.
-    pub struct Snapshot, pub fn of(info: SnapshotInfo) {
+    pub struct Snapshot, pub(super) fn of(info: SnapshotInfo) {
         /// Its name.
         name: String = info.name,
         /// When it was taken, in milliseconds since 1970.
