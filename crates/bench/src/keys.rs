@@ -3,15 +3,18 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use clap::ValueEnum;
 use parking_lot::Mutex;
 use rand::{Rng, RngExt};
 use rand_distr::{Distribution, Zipf};
+use serde::Serialize;
 
 /// The skew of Zipf's law, as in YCSB.
 const EXPONENT: f64 = 0.99;
 
 /// The distribution of operations over the keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
 pub enum Popularity {
     /// All keys equally often
     Uniform,

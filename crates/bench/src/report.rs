@@ -5,10 +5,10 @@ use std::time::Duration;
 use dynkv_admin::text;
 use serde_json::{Map, Value, json};
 
+use super::chart;
 use super::run::Measured;
 use super::settings::Settings;
 use super::stats::Latency;
-use super::{Popularity, chart};
 
 /// The results of all phases of a benchmark.
 #[derive(Debug)]
@@ -108,11 +108,11 @@ fn settings_json(settings: &Settings) -> Value {
         "bucket": settings.bucket,
         "keys": settings.keys,
         "value_bytes": settings.value_bytes.to_string(),
-        "popularity": settings.popularity.map(popularity_name),
+        "popularity": settings.popularity,
         "connections": settings.connections,
         "in_flight": settings.in_flight,
         "seconds": settings.time.as_secs_f64(),
-        "warm_up_seconds": settings.warm_up.as_secs_f64(),
+        "warm_up_seconds": settings.warm_up().as_secs_f64(),
         "rate": settings.rate,
         "r": settings.r,
         "pr": settings.pr,
@@ -122,14 +122,6 @@ fn settings_json(settings: &Settings) -> Value {
         "quorum": settings.quorum,
         "seed": settings.seed,
     })
-}
-
-fn popularity_name(popularity: Popularity) -> &'static str {
-    match popularity {
-        Popularity::Uniform => "uniform",
-        Popularity::Zipfian => "zipfian",
-        Popularity::Latest => "latest",
-    }
 }
 
 fn phase_json(measured: &Measured) -> Value {
@@ -222,7 +214,7 @@ mod tests {
             connections: 1,
             in_flight: 64,
             time: Duration::from_millis(500),
-            warm_up: Duration::ZERO,
+            warm_up: Some(Duration::ZERO),
             rate: None,
             r: None,
             pr: None,

@@ -126,7 +126,8 @@ impl Bench {
 
     /// Runs a phase, after its warm-up.
     pub(crate) async fn phase(&mut self, phase: Phase) -> Result<Measured, AdminError> {
-        let Settings { time, warm_up, keys, .. } = *self.settings;
+        let Settings { time, keys, .. } = *self.settings;
+        let warm_up = self.settings.warm_up();
         if phase == Phase::Load {
             let measured = self
                 .measure(phase, Arc::new(Schedule::counted(keys)), Goal::Operations(keys))

@@ -27,6 +27,9 @@ const LIST_KEYS: u32 = 100;
 /// The fields of the map in the phase `assign`.
 const FIELDS: u32 = 20;
 
+/// The kind of an operation that has succeeded, and its start.
+type Timed = Result<(Operation, Instant), Error>;
+
 /// The operations of a phase: what its workers share.
 #[derive(Debug)]
 pub(crate) struct Work {
@@ -98,12 +101,7 @@ impl Work {
         with_quorum!(put, &self.settings).await
     }
 
-    async fn get(
-        &self,
-        client: &Client,
-        slot: Slot,
-        rng: &mut SmallRng,
-    ) -> Result<(Operation, Instant), Error> {
+    async fn get(&self, client: &Client, slot: Slot, rng: &mut SmallRng) -> Timed {
         let number = self.draw_key(rng);
         let begun = slot.start();
         let read_start = self.contexts.start_read(number);
@@ -116,12 +114,7 @@ impl Work {
         Ok((Operation::Get, begun))
     }
 
-    async fn update(
-        &self,
-        client: &Client,
-        slot: Slot,
-        rng: &mut SmallRng,
-    ) -> Result<(Operation, Instant), Error> {
+    async fn update(&self, client: &Client, slot: Slot, rng: &mut SmallRng) -> Timed {
         let mut lock = None;
         for _ in 0..CHOICES_MAX {
             lock = self.contexts.try_lock(self.draw_key(rng));
@@ -136,12 +129,7 @@ impl Work {
         self.put(client, slot, &lock, false, rng).await.map(|(begun, _)| (Operation::Put, begun))
     }
 
-    async fn insert(
-        &self,
-        client: &Client,
-        slot: Slot,
-        rng: &mut SmallRng,
-    ) -> Result<(Operation, Instant), Error> {
+    async fn insert(&self, client: &Client, slot: Slot, rng: &mut SmallRng) -> Timed {
         let loading = self.phase == Phase::Load;
         let number = if loading { slot.number } else { self.inserts.begin() };
         let lock = self.contexts.lock(number).await;
@@ -186,19 +174,14 @@ impl Work {
         }
     }
 
-    async fn list(&self, client: &Client, slot: Slot) -> Result<(Operation, Instant), Error> {
+    async fn list(&self, client: &Client, slot: Slot) -> Timed {
         let begun = slot.start();
         let mut list = client.list(&self.settings.bucket).page_keys(LIST_KEYS).concurrency(1);
         list.next().await.transpose()?;
         Ok((Operation::List, begun))
     }
 
-    async fn modify(
-        &self,
-        client: &Client,
-        slot: Slot,
-        rng: &mut SmallRng,
-    ) -> Result<(Operation, Instant), Error> {
+    async fn modify(&self, client: &Client, slot: Slot, rng: &mut SmallRng) -> Timed {
         let number = self.draw_key(rng);
         let begun = slot.start();
         let fetched = self.read(client, key(number)).await?;
@@ -211,12 +194,7 @@ impl Work {
         written.map(|_| (Operation::Rmw, begun))
     }
 
-    async fn assign(
-        &self,
-        client: &Client,
-        slot: Slot,
-        rng: &mut SmallRng,
-    ) -> Result<(Operation, Instant), Error> {
+    async fn assign(&self, client: &Client, slot: Slot, rng: &mut SmallRng) -> Timed {
         let (field, value) = (rng.random_range(0..FIELDS).to_string(), self.values.draw(rng));
         let begun = slot.start();
         let map = self.read(client, "map").await?.map()?;
@@ -225,7 +203,7 @@ impl Work {
         Ok((Operation::Change, begun))
     }
 
-    async fn count(&self, client: &Client, slot: Slot) -> Result<(Operation, Instant), Error> {
+    async fn count(&self, client: &Client, slot: Slot) -> Timed {
         let begun = slot.start();
         let add = client.count(&self.settings.bucket, "counter", 1);
         with_quorum!(add, &self.settings).await?;

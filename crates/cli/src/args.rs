@@ -6,14 +6,13 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{FromArgMatches, Parser, Subcommand};
 use dynkv_client::proto::{BucketChange, BucketFlag};
-use dynkv_daemon::logging;
+use dynkv_daemon::logging::{self, LogOptions};
 
 use crate::commands;
 use crate::environment::{ignore_empty_tmpdir, without_empty_variables};
 use crate::error::CliError;
 use crate::exit::{self, Exit};
 use crate::output;
-use crate::serving::LogOptions;
 use crate::value::ValueArgument;
 
 /// An always writable, masterless key-value store
@@ -35,29 +34,39 @@ pub(crate) enum Command {
     Get(commands::get::Get),
     Delete(commands::delete::Delete),
     Touch(commands::touch::Touch),
+    #[command(subcommand)]
     Map(commands::map::Map),
+    #[command(subcommand)]
     Counter(commands::counter::Counter),
     Ls(commands::ls::Ls),
     Watch(commands::watch::Watch),
     Import(commands::import::Import),
     Export(commands::export::Export),
+    #[command(subcommand)]
     Snapshot(commands::snapshot::Snapshot),
+    #[command(subcommand)]
     Bucket(commands::bucket::Bucket),
     Status(commands::status::Status),
     Diag(commands::diag::Diag),
     Top(commands::top::Top),
+    #[command(subcommand)]
     Ring(commands::ring::Ring),
     Hints(commands::hints::Hints),
+    #[command(subcommand)]
     Merkle(commands::merkle::Merkle),
+    #[command(subcommand)]
     Repair(commands::repair::Repair),
     Verify(commands::verify::Verify),
     Compact(commands::compact::Compact),
     Transfers(commands::transfers::Transfers),
     Metrics(commands::metrics::Metrics),
     Bench(commands::bench::Bench),
+    #[command(subcommand)]
     Cluster(commands::cluster::Cluster),
+    #[command(subcommand)]
     Node(commands::node::Node),
     Gateway(commands::gateway::Gateway),
+    #[command(subcommand)]
     Cert(commands::cert::Cert),
     Completions(commands::completions::Completions),
     Man(commands::man::Man),

@@ -77,7 +77,7 @@ pub(crate) fn named_file() -> Option<PathBuf> {
 /// Reads the cluster file at `path`. Checks its certificate here, because errors of the client
 /// cannot name the file.
 fn load(path: &Path) -> Result<ClusterFile, CliError> {
-    let file = ClusterFile::load(path).map_err(CliError::ClusterFile)?;
+    let file = ClusterFile::load(path)?;
     match file.identity() {
         Ok(_) => Ok(file),
         Err(source @ ClusterFileError::Certificate(_)) => {

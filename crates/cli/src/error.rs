@@ -11,8 +11,10 @@ use dynkv_client::net::certs::CertsError;
 use dynkv_client::proto::{BucketError, FailureCode};
 use dynkv_client::{ClusterFileError, ConnectError, Error, ParseContextError};
 use dynkv_daemon::DaemonError;
+use dynkv_datadir::conversion::ConvertError;
+use dynkv_datadir::snapshot::RestoreError;
 use dynkv_import::ImportError;
-use dynkv_node::{ConvertError, RestoreError, StartError};
+use dynkv_node::StartError;
 use thiserror::Error;
 
 use crate::exit::Exit;
@@ -36,7 +38,7 @@ pub(crate) enum CliError {
     #[error(transparent)]
     Certs(#[from] CertsError),
     #[error(transparent)]
-    ClusterFile(ClusterFileError),
+    ClusterFile(#[from] ClusterFileError),
     #[error("the certificate in the cluster file {}: {source}", path.display())]
     ClusterCertificate { path: PathBuf, source: ClusterFileError },
     #[error(transparent)]

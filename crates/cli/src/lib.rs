@@ -19,7 +19,6 @@ mod output;
 mod quorum;
 mod revoked;
 mod screen;
-mod serving;
 mod text;
 mod trace;
 mod typed;

@@ -49,7 +49,8 @@ impl Record {
     /// Merges this record with the user's own, and stores the result. Returns its path.
     pub(crate) fn save(&mut self) -> Result<PathBuf, CliError> {
         let folder = folder();
-        dynkv_node::create_dir_durably(&folder).map_err(CliError::file("create", &folder))?;
+        dynkv_store::durable::create_dir_durably(&folder)
+            .map_err(CliError::file("create", &folder))?;
         // Two commands at once must not overwrite each other's revocations.
         let lock = File::open(&folder).map_err(CliError::file("open", &folder))?;
         lock.lock().map_err(CliError::file("lock", &folder))?;

@@ -1,11 +1,9 @@
 //! How messages show names, numbers, sizes and times, and how arguments are written.
 
 use std::fmt::Write;
-use std::time::Duration;
 
 pub(crate) use dynkv_admin::text::*;
-
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) use dynkv_daemon::config::parse_duration;
 
 /// Any bytes as printable text, from which `printf %b` makes the same bytes again.
 pub(crate) fn escaped(bytes: &[u8]) -> String {
@@ -81,14 +79,6 @@ pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines.into_iter().map(|line| line.replace(JOINED, " ")).collect()
 }
 
-/// Reads `500ms`, `5s`, `2m`, `1d` or plain seconds.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    match dynkv_client::typed::parse_time(text, Duration::from_secs(1)) {
-        Some(time) if time >= Duration::from_millis(1) && time <= DAY => Ok(time),
-        _ => Err("write a time from 1ms to 1d, for example 500ms, 5s or 2m".into()),
-    }
-}
-
 /// Reads bytes per second: `8MiB`, `500kB` or `1000000`, each with or without `/s`.
 pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
     match parse_bytes(text.strip_suffix("/s").unwrap_or(text)) {
@@ -99,6 +89,8 @@ pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

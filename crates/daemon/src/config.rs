@@ -2,7 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use clap::ValueEnum;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use dynkv_admin::text;
 use dynkv_admin::text::parse_size;
 use dynkv_client::ClusterFile;
@@ -18,7 +21,7 @@ use crate::cores::Cores;
 pub const TEMPLATE: &str = include_str!("node.toml");
 
 /// Where a node keeps its data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Engine {
     /// In the data directory
@@ -133,6 +136,16 @@ impl NodeFile {
     }
 }
 
+/// Reads `500ms`, `5s`, `2m`, `1d` or plain seconds.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    match dynkv_client::typed::parse_time(text, Duration::from_secs(1)) {
+        Some(time) if (Duration::from_millis(1)..=Duration::from_hours(24)).contains(&time) => {
+            Ok(time)
+        }
+        _ => Err("write a time from 1ms to 1d, for example 500ms, 5s or 2m".into()),
+    }
+}
+
 /// Reads the address of `--listen`.
 pub fn parse_listen(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| {
@@ -170,16 +183,20 @@ fn deserialize_size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option
     parse_size(&text).map(Some).map_err(D::Error::custom)
 }
 
+/// The parser of an option that names where files are created.
+pub fn place_parser() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(check_place)
+}
+
 /// Refuses a path at which files would be created where no user expects them.
-pub fn check_place(path: PathBuf) -> Result<PathBuf, &'static str> {
-    match path.to_string_lossy() {
+fn check_place(path: PathBuf) -> Result<PathBuf, &'static str> {
+    match path.display().to_string() {
         text if text.trim().is_empty() => Err("the path is empty: name a folder, or write \".\""),
         text if text.starts_with('~') => Err(
             "only a shell knows ~ as the home folder: write the full path, or ./~ for a folder with this name",
         ),
-        _ => Ok(()),
+        _ => Ok(path),
     }
-    .map(|()| path)
 }
 
 fn deserialize_place<'de, D: Deserializer<'de>>(
@@ -189,7 +206,7 @@ fn deserialize_place<'de, D: Deserializer<'de>>(
 }
 
 /// Reads the size of `--memory-bytes`.
-pub fn parse_memory(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_memory(text: &str) -> Result<u64, String> {
     check_memory(parse_size(text)?)
 }
 
@@ -205,7 +222,7 @@ fn check_memory(bytes: u64) -> Result<u64, String> {
 }
 
 /// Reads an origin, and writes it as browsers send it.
-pub fn parse_cors_origin(text: &str) -> Result<String, &'static str> {
+pub(crate) fn parse_cors_origin(text: &str) -> Result<String, &'static str> {
     let origin = text.trim_end_matches('/').to_ascii_lowercase();
     let is_host = |host: &str| {
         host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte))

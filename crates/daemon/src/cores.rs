@@ -45,7 +45,7 @@ pub fn numbered(host: NodeId, number: usize) -> Result<NodeId, DaemonError> {
 }
 
 /// The host after which the nodes `ids` are named, if they are `db1`, `db1-2` and so on.
-pub fn host_of(ids: &[NodeId]) -> Option<&NodeId> {
+pub(crate) fn host_of(ids: &[NodeId]) -> Option<&NodeId> {
     let [first, second, ..] = ids else { return None };
     numbered(*first, 2).is_ok_and(|id| id == *second).then_some(first)
 }
@@ -65,7 +65,7 @@ pub fn node_ids(
 }
 
 /// The port of the node with this index, if the first node has `first`.
-pub fn port_of(first: u16, index: usize) -> Result<u16, DaemonError> {
+pub(crate) fn port_of(first: u16, index: usize) -> Result<u16, DaemonError> {
     u16::try_from(usize::from(first) + index).map_err(|_| {
         DaemonError::Usage(format!(
             "the nodes of a host need consecutive ports: choose a lower first port than {first}"
@@ -74,7 +74,7 @@ pub fn port_of(first: u16, index: usize) -> Result<u16, DaemonError> {
 }
 
 /// The address of the node with this index, if the first node has `first`.
-pub fn address_of(first: &str, index: usize) -> Result<String, DaemonError> {
+pub(crate) fn address_of(first: &str, index: usize) -> Result<String, DaemonError> {
     let (host, port) = split_address(first);
     Ok(format!("{host}:{}", port_of(port, index)?))
 }

@@ -71,7 +71,7 @@ fn write_io(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
         return file.write_all(bytes);
     };
     let folder = folder_of(&path);
-    dynkv_node::create_dir_durably(folder)?;
+    dynkv_store::durable::create_dir_durably(folder)?;
     // Only a replacement is atomic, so it comes first. It fails for a mounted file, in a folder
     // that the user cannot write, and if the new file would have other rights than the old one.
     match replace(&path, old.as_ref(), bytes, access) {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use clap::Args;
 use dynkv_client::net::{Endpoint, Identity, https};
 use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, ClusterFile, Options};
@@ -17,7 +18,7 @@ use tokio::runtime;
 use tokio::sync::oneshot;
 
 use crate::DaemonError;
-use crate::config::NodeFile;
+use crate::config::{NodeFile, parse_cors_origin, parse_listen};
 use crate::files;
 
 /// The port of the gateway of `dyn dev`.
@@ -37,27 +38,42 @@ const DEV_PORTS: u16 = 100;
 const THREADS_DEFAULT_MAX: usize = 16;
 
 /// The options of a gateway with TLS.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct HttpsFiles {
-    /// The certificate for HTTPS, instead of that with which the process reaches the cluster.
-    pub http_certificate: Option<PathBuf>,
-    /// The private key of that certificate.
-    pub http_key: Option<PathBuf>,
-    /// The origins whose pages may call HTTP from a browser.
-    pub cors_origin: Vec<String>,
-    /// The threads that answer requests.
-    pub http_threads: Option<NonZeroU8>,
-    /// The connections that are served at once.
-    pub http_connections_max: Option<NonZeroU16>,
-    /// The address for Redis clients.
-    pub redis: Option<SocketAddr>,
-    /// Whether the commands of one Redis connection may overlap.
-    pub redis_overlap: bool,
+    /// A certificate for HTTPS, with its chain [default: the certificate with which this process
+    /// connects to the cluster]
+    #[arg(long, value_name = "FILE", requires = "http_key")]
+    pub(crate) http_certificate: Option<PathBuf>,
+    /// The private key of the certificate for HTTPS
+    #[arg(long, value_name = "FILE", requires = "http_certificate")]
+    http_key: Option<PathBuf>,
+    /// Let the pages of this origin, such as https://shop.example.com, call HTTP from a browser
+    /// with a token (CORS); may be repeated
+    #[arg(long, value_name = "ORIGIN", value_parser = parse_cors_origin)]
+    #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
+    cors_origin: Vec<String>,
+    /// The threads that answer HTTP requests, 1 to 255 [default: half the number of cores or half
+    /// the number of nodes in this process, whichever is greater; at most 16]
+    #[arg(long, value_name = "N", value_parser = parse_threads)]
+    http_threads: Option<NonZeroU8>,
+    /// The HTTP connections that are served at once, 1 to 65535, and at most a quarter of the limit
+    /// of open files. At the limit, a new connection replaces the one that is idle for longest
+    /// [default: 1024]
+    #[arg(long, value_name = "N", value_parser = parse_connections)]
+    http_connections_max: Option<NonZeroU16>,
+    /// Answer Redis clients at this address, too, for sessions and caches. Needs --http, whose TLS,
+    /// tokens, threads and limits it shares
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
+    pub(crate) redis: Option<SocketAddr>,
+    /// Let the commands of one Redis connection overlap if they name different keys. Writes to
+    /// different keys may then take effect in another order
+    #[arg(long)]
+    redis_overlap: bool,
 }
 
 impl HttpsFiles {
     /// These files, or those of a node's configuration.
-    pub fn or(mut self, file: &NodeFile) -> HttpsFiles {
+    pub(crate) fn or(mut self, file: &NodeFile) -> HttpsFiles {
         if self.cors_origin.is_empty() {
             self.cors_origin.clone_from(&file.cors_origins);
         }
@@ -102,19 +118,31 @@ impl HttpsFiles {
 }
 
 /// The options of the gateway of `dyn dev`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Args)]
 pub struct DevHttp {
-    /// The port for HTTP, instead of the first free one from 7480 on.
-    pub http_port: Option<u16>,
-    /// The address for Redis clients.
-    pub redis: Option<SocketAddr>,
-    /// Whether the commands of one Redis connection may overlap.
-    pub redis_overlap: bool,
-    /// The addresses of proxies in front of the console.
-    pub allow_origin: Vec<String>,
-    /// The origins whose pages may call HTTP from a browser.
-    pub cors_origin: Vec<String>,
+    /// The port for HTTP and the console [default: 7480, or the next free one]
+    #[arg(long, value_name = "PORT")]
+    http_port: Option<u16>,
+    /// Answer Redis clients at this address of this machine, such as 127.0.0.1:6379, without TLS or
+    /// a password
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_dev_redis)]
+    redis: Option<SocketAddr>,
+    /// Let the commands of one Redis connection overlap if they name different keys. Writes to
+    /// different keys may then take effect in another order
+    #[arg(long)]
+    redis_overlap: bool,
+    /// The address of a proxy in front of the console, such as http://dev.test:8080; may be
+    /// repeated. All its clients and pages may read and change everything
+    #[arg(long, value_name = "ORIGIN", value_parser = parse_origin)]
+    #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
+    allow_origin: Vec<String>,
+    /// Let the pages of this origin, such as http://localhost:3000, call HTTP from a browser
+    /// (CORS); may be repeated. They may read and change everything
+    #[arg(long, value_name = "ORIGIN", value_parser = parse_cors_origin)]
+    #[allow(rustdoc::bare_urls, reason = "this is the text of --help")]
+    cors_origin: Vec<String>,
     /// Whether the ports refuse the other users of this machine.
+    #[arg(skip)]
     pub is_private: bool,
 }
 
@@ -368,5 +396,27 @@ impl Http {
     /// Resolves when the gateway has ended by itself, which is a bug.
     pub async fn ended(&mut self) {
         let _ = (&mut self.stopped).await;
+    }
+}
+
+fn parse_connections(text: &str) -> Result<NonZeroU16, &'static str> {
+    text.parse().map_err(|_| "write a number from 1 to 65535")
+}
+
+fn parse_threads(text: &str) -> Result<NonZeroU8, &'static str> {
+    text.parse().map_err(|_| "write a number from 1 to 255")
+}
+
+fn parse_dev_redis(text: &str) -> Result<SocketAddr, &'static str> {
+    let address = text.parse().ok().filter(|it: &SocketAddr| it.ip().is_loopback());
+    address
+        .ok_or("write 127.0.0.1:PORT. The port needs no password, so it is for this machine only")
+}
+
+fn parse_origin(text: &str) -> Result<String, &'static str> {
+    let origin = text.trim_end_matches('/');
+    match origin.split_once("://") {
+        Some(("http" | "https", host)) if !host.contains(['/', '*', ' ']) => Ok(origin.into()),
+        _ => Err("write http://HOST[:PORT] or https://HOST[:PORT], without a path"),
     }
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
+use clap::Args;
 use dynkv_admin::text;
 use dynkv_client::net::Identity;
 use dynkv_node::Node;
@@ -20,18 +21,24 @@ pub const LOG_TARGET: &str = module_path!();
 const FILTER: &str = "info";
 
 /// The options with the files of a node. Each takes precedence over the configuration file.
-#[derive(Clone, Debug)]
-pub struct NodeFiles {
-    /// The configuration file.
-    pub config: Option<PathBuf>,
-    /// The certificate of the cluster's CA.
-    pub ca: Option<PathBuf>,
-    /// The certificates of the nodes.
-    pub certificate: Option<PathBuf>,
-    /// Their private keys.
-    pub key: Option<PathBuf>,
-    /// The log filter, which also takes precedence over `DYN_LOG`.
-    pub log: Option<String>,
+#[derive(Clone, Debug, Args)]
+pub(crate) struct NodeFiles {
+    /// The configuration file; `dyn node config` prints one
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// The certificate of the cluster's CA
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca: Option<PathBuf>,
+    /// The node's certificate, which holds its id and the name of its cluster
+    #[arg(long, value_name = "FILE")]
+    pub(crate) certificate: Option<PathBuf>,
+    /// The private key of the certificate
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+    /// What to log, for example `debug` or `dynkv_node=debug`. The variable DYN_LOG overrides the
+    /// configuration file, but not this option [default: DYN_LOG, or else info]
+    #[arg(long, value_name = "FILTER")]
+    pub(crate) log: Option<String>,
 }
 
 impl NodeFiles {
@@ -42,7 +49,7 @@ impl NodeFiles {
 
     /// Reads the configuration file and the certificates, and sets what is logged. There is a
     /// certificate for each node of the process.
-    pub fn read(&self) -> Result<(NodeFile, Vec<Identity>), DaemonError> {
+    pub(crate) fn read(&self) -> Result<(NodeFile, Vec<Identity>), DaemonError> {
         let file = self.settings()?;
         let path = |option: &Option<PathBuf>, setting: &Option<PathBuf>, what: &str, flag: &str| {
             option.clone().or_else(|| setting.clone()).ok_or_else(|| missing(what, flag))
@@ -110,7 +117,7 @@ impl NodeFiles {
 }
 
 /// A setting that a node cannot do without.
-pub fn missing(what: &str, flag: &str) -> DaemonError {
+pub(crate) fn missing(what: &str, flag: &str) -> DaemonError {
     DaemonError::Usage(format!(
         "the node needs {what}: give --{flag}, or a file with --config (`dyn node config` prints one)"
     ))

@@ -32,8 +32,6 @@ use dynkv_client::proto::{
 use dynkv_client::typed::TypedError;
 use dynkv_client::vclock::Dot;
 
-pub use encoding_rs::Encoding;
-
 pub use self::error::ImportError;
 pub use self::export::Selection;
 pub use self::export::backup::Backup;
@@ -42,7 +40,7 @@ pub use self::export::offline::export_copy;
 pub use self::job::{Checked, ImportOptions, Report};
 pub use self::pass::End;
 pub use self::preview::Preview;
-pub use self::rows::options::{Leased, RowOptions, parse_delimiter, parse_encoding, parse_leased};
+pub use self::rows::options::RowOptions;
 pub use self::tally::Tally;
 
 /// Where an import writes, and the limits there.

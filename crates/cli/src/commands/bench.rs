@@ -1,10 +1,9 @@
 //! `dyn bench`
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::Args;
-use dynkv_bench::{Phase, Popularity, Report, Settings, TemporaryCluster, ValueBytes, measure};
+use dynkv_bench::{Report, Settings, TemporaryCluster, measure};
 use dynkv_client::proto::check_bucket_name;
 use dynkv_client::{Client, ClusterFile};
 use dynkv_daemon::signals::Stop;
@@ -15,26 +14,6 @@ use crate::exit::Exit;
 use crate::files::{self, Access};
 use crate::output;
 use crate::quorum::{DataConnection, WriteQuorum, parse_count};
-use crate::typed::choice;
-
-/// The most keys. More would take days to load.
-const KEYS_MAX: u64 = 1_000_000_000;
-/// The default warm-up, as a share of the phase's time.
-const WARM_UP_SHARE: f64 = 0.1;
-
-const POPULARITIES: &[(Popularity, &str, &str)] = &[
-    (Popularity::Uniform, "uniform", "All keys equally often"),
-    (
-        Popularity::Zipfian,
-        "zipfian",
-        "Zipf's law with exponent 0.99; the popular keys are spread over all",
-    ),
-    (
-        Popularity::Latest,
-        "latest",
-        "Zipf's law with exponent 0.99; the latest keys are the popular ones",
-    ),
-];
 
 /// Measure the speed of a cluster
 ///
@@ -62,51 +41,8 @@ pub(crate) struct Bench {
     /// temporary files]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The phases, in this order
-    #[arg(
-        long,
-        value_name = "PHASE,...",
-        value_delimiter = ',',
-        default_value = "load,a,c",
-        value_parser = |text: &str| text.trim().parse::<Phase>()
-    )]
-    phases: Vec<Phase>,
-    /// The number of keys, for example 100k or 1M
-    #[arg(long, value_name = "N", default_value = "100k", value_parser = parse_keys)]
-    keys: u64,
-    /// The size of the values: BYTES, uniform:MIN-MAX or lognormal:MEDIAN:SIGMA
-    #[arg(long, value_name = "BYTES", default_value = "1024")]
-    value_bytes: ValueBytes,
-    /// How often each key is used [default: zipfian; latest in phase d]
-    #[arg(long, value_name = "DISTRIBUTION", value_parser = choice(POPULARITIES))]
-    popularity: Option<Popularity>,
-    /// The number of connections; each has its own client and socket
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
-    connections: u16,
-    /// The number of operations in flight on each connection
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4096))]
-    in_flight: u16,
-    /// The duration of each phase; the load ends when all keys are written
-    #[arg(long, value_name = "SECONDS", default_value = "15", value_parser = parse_seconds)]
-    seconds: Duration,
-    /// The time that each phase runs before it is measured [default: a tenth of --seconds]
-    #[arg(long, value_name = "SECONDS", value_parser = parse_warm_up)]
-    warm_up: Option<Duration>,
-    /// Start this many operations per second, whether or not earlier ones have ended (open loop);
-    /// latencies count from the planned start. Without it, an operation starts when another one
-    /// ends (closed loop), which the load always does
-    #[arg(long, value_name = "OPS", value_parser = parse_rate)]
-    rate: Option<f64>,
-    /// The bucket to use
-    #[arg(long, value_name = "BUCKET", default_value = "bench")]
-    bucket: String,
-    /// The seed for the choice of operations, keys and values
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    seed: u64,
-    /// The process ids of nodes on this machine, to report their CPU time and memory (not needed
-    /// with --dev)
-    #[arg(long, value_name = "PID,...", value_delimiter = ',', conflicts_with = "dev")]
-    pids: Vec<u32>,
+    #[command(flatten)]
+    settings: Settings,
     /// Draw the latencies by percentile into this SVG file
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
@@ -127,7 +63,7 @@ pub(crate) struct Bench {
 
 impl Bench {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        check_bucket_name(&self.bucket)?;
+        check_bucket_name(&self.settings.bucket)?;
         block_on(async {
             let mut stop = Stop::listen()?;
             // Dropping the future removes the temporary cluster.
@@ -155,8 +91,8 @@ impl Bench {
     }
 
     async fn connect(&self, file: &ClusterFile) -> Result<Vec<Client>, CliError> {
-        let mut clients = Vec::with_capacity(self.connections.into());
-        for _ in 0..self.connections {
+        let mut clients = Vec::with_capacity(self.settings.connections.into());
+        for _ in 0..self.settings.connections {
             clients.push(self.connection.client_of(file.clone()).await?);
         }
         Ok(clients)
@@ -164,24 +100,13 @@ impl Bench {
 
     fn settings(&self) -> Settings {
         Settings {
-            bucket: self.bucket.clone(),
-            phases: self.phases.clone(),
-            keys: self.keys,
-            value_bytes: self.value_bytes,
-            popularity: self.popularity,
-            connections: self.connections,
-            in_flight: self.in_flight,
-            time: self.seconds,
-            warm_up: self.warm_up.unwrap_or_else(|| self.seconds.mul_f64(WARM_UP_SHARE)),
-            rate: self.rate,
             r: self.r,
             pr: self.pr,
             w: self.quorum.w,
             dw: self.quorum.dw,
             pw: self.quorum.pw,
             quorum: self.connection.quorum,
-            seed: self.seed,
-            pids: self.pids.clone(),
+            ..self.settings.clone()
         }
     }
 
@@ -215,48 +140,12 @@ impl Bench {
     }
 }
 
-/// Reads `500`, `100k` or `1M`.
-fn parse_keys(text: &str) -> Result<u64, String> {
-    let (digits, factor) = match text.strip_suffix(['k', 'K']) {
-        Some(digits) => (digits, 1000),
-        None => text.strip_suffix(['m', 'M']).map_or((text, 1), |digits| (digits, 1_000_000)),
-    };
-    let keys = digits.parse::<u64>().ok().and_then(|keys| keys.checked_mul(factor));
-    match keys {
-        Some(keys @ 1..=KEYS_MAX) => Ok(keys),
-        _ => Err(format!("write a number from 1 to {KEYS_MAX}, for example 500, 100k or 1M")),
-    }
-}
-
-fn parse_number(text: &str, range: std::ops::RangeInclusive<f64>) -> Result<f64, String> {
-    match text.parse::<f64>() {
-        Ok(number) if range.contains(&number) => Ok(number),
-        _ => Err(format!("write a number from {} to {}", range.start(), range.end())),
-    }
-}
-
-/// Reads seconds, or a time with its unit.
-fn parse_time(text: &str, least_s: f64) -> Result<Duration, String> {
-    let with_unit = dynkv_client::typed::parse_time(text, Duration::from_secs(1));
-    let seconds = with_unit.map_or_else(|| text.to_owned(), |time| time.as_secs_f64().to_string());
-    parse_number(&seconds, least_s..=86_400.0).map(Duration::from_secs_f64)
-}
-
-fn parse_seconds(text: &str) -> Result<Duration, String> {
-    parse_time(text, 0.01)
-}
-
-fn parse_warm_up(text: &str) -> Result<Duration, String> {
-    parse_time(text, 0.0)
-}
-
-fn parse_rate(text: &str) -> Result<f64, String> {
-    parse_number(text, 0.001..=10_000_000.0)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use clap::{Parser, error::ErrorKind};
+    use dynkv_bench::{Phase, ValueBytes};
 
     use super::*;
 
@@ -277,8 +166,8 @@ mod tests {
         assert_eq!((settings.keys, settings.value_bytes), (100_000, ValueBytes::Fixed(1024)));
         assert_eq!((settings.connections, settings.in_flight, settings.rate), (1, 64, None));
         assert_eq!(settings.time, Duration::from_secs(15));
-        assert_eq!(settings.warm_up, Duration::from_millis(1500));
-        assert_eq!(parse("").unwrap().phases, [Phase::Load, Phase::A, Phase::C]);
+        assert_eq!(settings.warm_up(), Duration::from_millis(1500));
+        assert_eq!(parse("").unwrap().settings.phases, [Phase::Load, Phase::A, Phase::C]);
     }
 
     #[test]
@@ -289,12 +178,15 @@ mod tests {
         )
         .unwrap();
         assert_eq!(
-            (&bench.phases[..], &bench.pids[..]),
+            (&bench.settings.phases[..], &bench.settings.pids[..]),
             (&[Phase::Load, Phase::F][..], &[4, 5][..])
         );
         let settings = bench.settings();
         assert_eq!((settings.keys, settings.rate, settings.seed), (2_000_000, Some(2500.5), 7));
-        assert_eq!((settings.time, settings.warm_up), (Duration::from_millis(500), Duration::ZERO));
+        assert_eq!(
+            (settings.time, settings.warm_up()),
+            (Duration::from_millis(500), Duration::ZERO)
+        );
         assert_eq!((settings.r, settings.dw), (Some(1), Some(2)));
     }
 

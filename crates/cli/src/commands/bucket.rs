@@ -24,14 +24,8 @@ use crate::nodes::wait_until_known;
 use crate::{json, output, text};
 
 /// Show the sizes of buckets, show and set their properties; empty and drop them
-#[derive(Debug, Args)]
-pub(crate) struct Bucket {
-    #[command(subcommand)]
-    command: BucketCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum BucketCommand {
+pub(crate) enum Bucket {
     Set(Set),
     Show(Show),
     List(List),
@@ -69,7 +63,7 @@ enum BucketCommand {
 /// With --quota 10GiB or quota=10GiB, writes that would take the bucket beyond that size are
 /// refused. Deletes go on. The quota is approximate, and `none` removes it.
 #[derive(Debug, Args)]
-struct Set {
+pub(crate) struct Set {
     /// The bucket
     bucket: String,
     /// The properties, for example r=2 conflict=lww value_bytes_max=4MiB grace_ms=12h
@@ -87,7 +81,7 @@ struct Set {
 
 /// Show the properties of a bucket
 #[derive(Debug, Args)]
-struct Show {
+pub(crate) struct Show {
     /// The bucket
     bucket: String,
     /// Print them as JSON
@@ -107,7 +101,7 @@ struct Show {
 /// too many nodes are down to know all buckets, the last line on stderr says so, and the exit code
 /// is 5.
 #[derive(Debug, Args)]
-struct List {
+pub(crate) struct List {
     /// List only these buckets; enough for a certificate that is limited to them
     #[arg(value_name = "BUCKET")]
     buckets: Vec<String>,
@@ -123,12 +117,12 @@ struct List {
 
 impl Bucket {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        match self.command {
-            BucketCommand::Set(set) => set.run(),
-            BucketCommand::Show(show) => show.run(),
-            BucketCommand::List(list) => list.run(),
-            BucketCommand::Empty(empty) => empty.run(),
-            BucketCommand::Drop(deletion) => deletion.run(String::new(), true),
+        match self {
+            Bucket::Set(set) => set.run(),
+            Bucket::Show(show) => show.run(),
+            Bucket::List(list) => list.run(),
+            Bucket::Empty(empty) => empty.run(),
+            Bucket::Drop(deletion) => deletion.run(String::new(), true),
         }
     }
 }

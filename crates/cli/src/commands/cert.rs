@@ -9,7 +9,7 @@ use dynkv_client::net::certs::{CertificateAuthority, Validity, cluster_of_ca, ho
 use dynkv_client::ring::NodeId;
 use dynkv_client::typed::parse_time;
 use dynkv_daemon::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
-use dynkv_daemon::config::NodeFile;
+use dynkv_daemon::config::{NodeFile, place_parser};
 use dynkv_daemon::cores::{Cores, node_ids, numbered};
 
 use crate::commands::cert_client::Client;
@@ -19,7 +19,6 @@ use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access, refuse_existing};
-use crate::typed::place_parser;
 use crate::{output, text};
 
 pub(super) const ROLES: [&str; 3] = ["reader", "writer", "admin"];
@@ -40,14 +39,8 @@ pub(super) fn parse_days(text: &str, least: Duration, days_max: u32) -> Result<D
 ///
 /// Each node and each client needs a certificate from the cluster's own authority (CA). It holds
 /// the name of the node or client, and what it may do.
-#[derive(Debug, Args)]
-pub(crate) struct Cert {
-    #[command(subcommand)]
-    command: CertCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum CertCommand {
+pub(crate) enum Cert {
     Ca(Ca),
     Node(Node),
     Client(Client),
@@ -59,7 +52,7 @@ enum CertCommand {
 ///
 /// The key ca.key gives full control over the cluster: keep it off the nodes.
 #[derive(Debug, Args)]
-struct Ca {
+pub(crate) struct Ca {
     /// The cluster's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'
     #[arg(long, value_name = "NAME")]
     cluster: String,
@@ -76,7 +69,7 @@ struct Ca {
 /// several nodes, ID, ID-2 and so on, into the same two files. `dyn node start` then runs them all.
 /// With --force, the nodes of the overwritten file keep their ids.
 #[derive(Debug, Args)]
-struct Node {
+pub(crate) struct Node {
     /// The node's id, which can never be used again: 1 to 64 of a-z, 0-9, '.', '_' and '-'
     id: NodeId,
     /// The processor cores of the host: it runs one node for every two [default: one node, or the
@@ -182,12 +175,12 @@ impl Issue {
 
 impl Cert {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        match self.command {
-            CertCommand::Ca(ca) => ca.run(),
-            CertCommand::Node(node) => node.run(),
-            CertCommand::Client(client) => client.run(),
-            CertCommand::Token(token) => token.run(),
-            CertCommand::Revoke(revoke) => return block_on(revoke.run()),
+        match self {
+            Cert::Ca(ca) => ca.run(),
+            Cert::Node(node) => node.run(),
+            Cert::Client(client) => client.run(),
+            Cert::Token(token) => token.run(),
+            Cert::Revoke(revoke) => return block_on(revoke.run()),
         }?;
         Ok(Exit::Ok)
     }

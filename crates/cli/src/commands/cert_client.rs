@@ -7,11 +7,12 @@ use dynkv_admin::members::spec::check_address;
 use dynkv_client::ClusterFile;
 use dynkv_client::net::certs::hosts_of;
 use dynkv_client::net::{Credential, PeerName, Role};
+use dynkv_daemon::config::place_parser;
 
 use super::cert::{Authority, Hosts, Issue, ROLES, authorities, note_change, note_expiry};
 use crate::error::CliError;
 use crate::files::{self, Access, refuse_existing};
-use crate::typed::{one_of, place_parser};
+use crate::typed::one_of;
 use crate::{output, text};
 
 const USAGE: &str = "\

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use dynkv_admin::address::Address;
 use dynkv_admin::with_quorum;
 use dynkv_client::proto::COUNTER_FIELD;
-use dynkv_client::{ChangeMap, Error, MapContext, Stored, proto::FailureCode};
+use dynkv_client::{ChangeMap, Client, Error, MapContext, Stored, proto::FailureCode};
 use serde_json::{Value, json};
 
 use crate::commands::map::{Target, acknowledged, acknowledged_json, parse_amount, read_map};
@@ -19,14 +19,8 @@ use crate::{json, output};
 ///
 /// A counter is a map with the one field `value`. Concurrent additions add up, and a reset or a
 /// delete takes away only the additions that it has read.
-#[derive(Debug, Args)]
-pub(crate) struct Counter {
-    #[command(subcommand)]
-    command: CounterCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum CounterCommand {
+pub(crate) enum Counter {
     Add(Add),
     Get(Get),
     Reset(Reset),
@@ -39,7 +33,7 @@ enum CounterCommand {
 /// and a repetition could count twice. While all home replicas of the counter are down, the
 /// addition is stored, but no value is printed.
 #[derive(Debug, Args)]
-struct Add {
+pub(crate) struct Add {
     #[command(flatten)]
     target: Target,
     /// The number to add; it may be negative
@@ -56,7 +50,7 @@ struct Add {
 /// A counter that does not exist has the value 0. While all its home replicas are down, the read
 /// fails with exit code 3. Stderr tells when the counter expires.
 #[derive(Debug, Args)]
-struct Get {
+pub(crate) struct Get {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -65,7 +59,7 @@ struct Get {
 
 /// Set a counter to 0
 #[derive(Debug, Args)]
-struct Reset {
+pub(crate) struct Reset {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -80,7 +74,7 @@ struct Reset {
 ///
 /// If it does not exist, the exit code is 1. Other fields of the map stay.
 #[derive(Debug, Args)]
-struct Delete {
+pub(crate) struct Delete {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -92,11 +86,11 @@ struct Delete {
 impl Counter {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         block_on(async {
-            match self.command {
-                CounterCommand::Add(add) => add.run().await,
-                CounterCommand::Get(get) => get.run().await,
-                CounterCommand::Reset(reset) => reset.run().await,
-                CounterCommand::Delete(delete) => delete.run().await,
+            match self {
+                Counter::Add(add) => add.run().await,
+                Counter::Get(get) => get.run().await,
+                Counter::Reset(reset) => reset.run().await,
+                Counter::Delete(delete) => delete.run().await,
             }
         })
     }
@@ -143,8 +137,7 @@ impl Get {
             let mut found = json::merged(found, expiry::json(&fetched));
             found["home_replicas"] = fetched.homes.into();
             print_json(&address, found)?;
-        }
-        if !self.target.json {
+        } else {
             output::line(value)?;
             expiry::note(&address, &fetched);
         }
@@ -156,10 +149,7 @@ impl Reset {
     async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
         let client = self.target.connection.client().await?;
-        let get = client
-            .get(&address.bucket, address.key.clone())
-            .before_delete()
-            .for_write(self.quorum.w);
+        let get = before_removal(&client, &address, self.quorum);
         let (_, map) = read_map(get, &address, self.read_quorum, "counter reset").await?;
         let reset = client.reset_count(&address.bucket, address.key.clone());
         let stored =
@@ -174,10 +164,7 @@ impl Delete {
     async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
         let client = self.target.connection.client().await?;
-        let get = client
-            .get(&address.bucket, address.key.clone())
-            .before_delete()
-            .for_write(self.quorum.w);
+        let get = before_removal(&client, &address, self.quorum);
         let (_, map) = read_map(get, &address, self.read_quorum, "counter delete").await?;
         if !map.fields.contains_key(COUNTER_FIELD) {
             let message = format!("the counter {address} does not exist: nothing was deleted");
@@ -189,6 +176,11 @@ impl Delete {
             .map_err(failure("delete", &address, TAKES_MORE))?;
         report("deleted", &address, &stored, self.target.json)
     }
+}
+
+/// The read that precedes a reset or a delete.
+fn before_removal(client: &Client, address: &Address, quorum: WriteQuorum) -> dynkv_client::Get {
+    client.get(&address.bucket, address.key.clone()).before_delete().for_write(quorum.w)
 }
 
 /// Sends a change with the context of the command's own read. If tallies were joined since that

@@ -7,6 +7,7 @@ use dynkv_client::proto::Digest;
 use dynkv_client::typed::parse_tag;
 use dynkv_client::{Context, Trace};
 
+use crate::commands::map::acknowledged;
 use crate::commands::put::{print_failure, replace};
 use crate::connection::block_on;
 use crate::context::ContextArgument;
@@ -15,7 +16,7 @@ use crate::exit::Exit;
 use crate::keys::{Keys, Outcome};
 use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum};
 use crate::trace::{self, TraceOption};
-use crate::{json, output, text};
+use crate::{json, output};
 
 /// Delete keys
 ///
@@ -90,10 +91,7 @@ impl Delete {
                 let stored = json::stored(address, &stored, deleted);
                 output::json(&trace::add(stored, trace.as_ref()))?;
             } else {
-                let (nodes, disks) = (text::count(stored.replicas.into(), "node"), stored.durable);
-                output::confirm(format_args!(
-                    "deleted {address}: acknowledged by {nodes} ({disks} from disk)"
-                ));
+                output::confirm(format_args!("deleted {address}: {}", acknowledged(&stored)));
             }
             Ok(Exit::Ok)
         });

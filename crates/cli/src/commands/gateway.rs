@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use clap::Args;
 use dynkv_daemon::config::parse_listen;
 use dynkv_daemon::http::{Http, HttpsFiles, Listen, Upstream};
+use dynkv_daemon::logging::LogOptions;
 use dynkv_daemon::reload::LOG_TARGET;
 use dynkv_daemon::signals::{Reload, Stop};
 use serde_json::json;
@@ -14,7 +15,6 @@ use crate::environment::with_variable;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::output;
-use crate::serving::{HttpsArguments, LogOptions};
 
 /// Answer HTTP requests without being a node
 ///
@@ -28,7 +28,7 @@ pub(crate) struct Gateway {
     #[arg(long, value_name = "IP:PORT", value_parser = parse_listen)]
     http: SocketAddr,
     #[command(flatten)]
-    files: HttpsArguments,
+    files: HttpsFiles,
     /// Print events as lines of JSON
     #[arg(long)]
     json: bool,
@@ -41,7 +41,6 @@ pub(crate) struct Gateway {
 impl Gateway {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         let Gateway { http, files, json, connection, .. } = self;
-        let files = HttpsFiles::from(files);
         let file = connection.file()?;
         let cluster = file.cluster.clone();
         block_on(async {

@@ -5,10 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use dynkv_client::proto::{Outcome, check_bucket_name};
 use dynkv_daemon::signals::Stop;
-use dynkv_import::{
-    Encoding, End, ImportOptions, Leased, Preview, Report, RowOptions, Tally, parse_delimiter,
-    parse_encoding, parse_leased,
-};
+use dynkv_import::{End, ImportOptions, Preview, Report, RowOptions, Tally};
 use serde_json::json;
 
 use crate::connection::{Connection, block_on};
@@ -67,83 +64,9 @@ pub(crate) struct Import {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    rows: RowArguments,
+    rows: RowOptions,
     #[command(flatten)]
     connection: Connection,
-}
-
-/// How to read a file of rows. A column is also a member of a JSON object.
-#[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "CSV, TSV, JSON, and exports of DynamoDB and etcd")]
-struct RowArguments {
-    /// The column or member with the key; repeat it to join several, such as a partition key and a
-    /// sort key
-    #[arg(long, value_name = "COLUMN")]
-    key: Vec<String>,
-    /// The text between the parts of a joined key [default: /]
-    #[arg(long, value_name = "TEXT", requires = "key")]
-    key_separator: Option<String>,
-    /// The column with the value [default: the whole row, as a JSON object]
-    #[arg(long, value_name = "COLUMN")]
-    value: Option<String>,
-    /// The column that says how long the value lives after the import: 30m, 7d, seconds, or none
-    #[arg(long, value_name = "COLUMN")]
-    ttl_column: Option<String>,
-    /// The column that says when the value expires: a date, or seconds or milliseconds since 1970,
-    /// such as the TTL attribute of DynamoDB
-    #[arg(long, value_name = "COLUMN", conflicts_with = "ttl_column")]
-    expires_column: Option<String>,
-    /// The keys that have a lease in etcd: skip them, keep them like the others, or let them live
-    /// for a time, such as 10m
-    #[arg(long, value_name = "skip|keep|TIME", value_parser = parse_leased)]
-    leased: Option<Leased>,
-    /// The encoding of a file without a byte order mark, for example windows-1252 or utf-16le
-    /// [default: UTF-8]
-    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
-    encoding: Option<&'static Encoding>,
-    /// The character between cells, or tab [default: a comma, a semicolon, a tab or |]
-    #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
-    delimiter: Option<u8>,
-    /// Read quotes in cells as ordinary characters
-    #[arg(long)]
-    no_quotes: bool,
-    /// A backslash makes the next character of any cell an ordinary one, as in the CSV of
-    /// Cassandra's cqlsh
-    #[arg(long)]
-    backslash: bool,
-    /// A backslash escapes a quote or a backslash, but only inside quotes, as in the CSV of DSBulk
-    #[arg(long, conflicts_with_all = ["backslash", "no_quotes"])]
-    dsbulk: bool,
-    /// The names of all columns of a table that has no header
-    #[arg(long = "columns", value_name = "NAME,NAME", value_delimiter = ',')]
-    header: Vec<String>,
-    /// The column of --value is in Base64, as in an export of Consul; null is an empty value
-    #[arg(long, requires = "value")]
-    base64: bool,
-    /// Each member of a JSON object is a row, with the columns `key` and `value`
-    #[arg(long, requires = "key")]
-    members: bool,
-}
-
-impl From<RowArguments> for RowOptions {
-    fn from(given: RowArguments) -> RowOptions {
-        RowOptions {
-            key: given.key,
-            key_separator: given.key_separator,
-            value: given.value,
-            ttl_column: given.ttl_column,
-            expires_column: given.expires_column,
-            leased: given.leased,
-            encoding: given.encoding,
-            delimiter: given.delimiter,
-            no_quotes: given.no_quotes,
-            backslash: given.backslash,
-            dsbulk: given.dsbulk,
-            header: given.header,
-            base64: given.base64,
-            members: given.members,
-        }
-    }
 }
 
 impl Import {
@@ -154,7 +77,7 @@ impl Import {
         let options = ImportOptions {
             path: self.path.clone(),
             bucket: self.bucket.clone(),
-            rows: self.rows.clone().into(),
+            rows: self.rows.clone(),
             replace_newer: self.replace_newer,
             restore_missing: self.restore_missing,
             verify: self.verify,

@@ -22,14 +22,8 @@ use crate::{fields, json, output, text};
 /// Concurrent changes make no siblings: increments add up, and an assignment or a removal replaces
 /// only what it has read. In a bucket with a ttl, each change prolongs the whole map. With
 /// `one_life`, it does not prolong a lifetime that --ttl or --window has set.
-#[derive(Debug, Args)]
-pub(crate) struct Map {
-    #[command(subcommand)]
-    command: MapCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum MapCommand {
+pub(crate) enum Map {
     Get(Get),
     /// Add members to a set
     Add {
@@ -82,7 +76,7 @@ enum MapCommand {
 /// --json prints all of them. If there are no fields, the exit code is 1. While all home replicas
 /// of the key are down, it is 3. Stderr tells when the map expires.
 #[derive(Debug, Args)]
-struct Get {
+pub(crate) struct Get {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -110,7 +104,7 @@ impl Target {
 }
 
 #[derive(Debug, Args)]
-struct Change {
+pub(crate) struct Change {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -130,30 +124,30 @@ struct Change {
 impl Map {
     /// The value of an assignment.
     pub(crate) fn value_mut(&mut self) -> Option<&mut ValueArgument> {
-        match &mut self.command {
-            MapCommand::Assign { value, .. } => Some(value),
+        match self {
+            Map::Assign { value, .. } => Some(value),
             _ => None,
         }
     }
 
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        match self.command {
-            MapCommand::Get(get) => get.run(),
-            MapCommand::Add { change, members } => {
+        match self {
+            Map::Get(get) => get.run(),
+            Map::Add { change, members } => {
                 change.run(|map, _| Ok(members.into_iter().fold(map, ChangeMap::insert)))
             }
-            MapCommand::Assign { change, field, value } => {
+            Map::Assign { change, field, value } => {
                 let source = value.open()?;
                 change
                     .run(|map, (bucket, limit)| Ok(map.assign(field, source.read(bucket, limit)?)))
             }
-            MapCommand::Increment { change, field, amount } => {
+            Map::Increment { change, field, amount } => {
                 change.run(|map, _| Ok(map.increment(field, amount)))
             }
-            MapCommand::Remove { change, fields } => {
+            Map::Remove { change, fields } => {
                 change.run(|map, _| Ok(fields.into_iter().fold(map, ChangeMap::remove)))
             }
-            MapCommand::Clear { change } => change.run(|map, _| Ok(map.clear())),
+            Map::Clear { change } => change.run(|map, _| Ok(map.clear())),
         }
     }
 }

@@ -7,6 +7,7 @@ use dynkv_client::proto::{Buckets, Digest, Lifetime};
 use dynkv_client::typed::{parse_tag, parse_ttl};
 use dynkv_client::{Context, Error, Replace, ReplaceError, Stored};
 
+use crate::commands::map::acknowledged;
 use crate::connection::block_on;
 use crate::context::ContextArgument;
 use crate::error::CliError;
@@ -14,7 +15,7 @@ use crate::exit::Exit;
 use crate::quorum::{DataConnection, ReadQuorum, WriteQuorum};
 use crate::trace::{self, TraceOption};
 use crate::value::ValueArgument;
-use crate::{json, output, text};
+use crate::{json, output};
 
 /// Write a value
 ///
@@ -108,21 +109,15 @@ impl Put {
                 replace(put.replacing(), self.read_quorum, "put", address).await?
             };
 
-            if replaced.is_some_and(|replaced| replaced > 1) {
-                output::note(format_args!(
-                    "{address}: replaced {} siblings with this value",
-                    replaced.unwrap_or(0)
-                ));
+            if let Some(count @ 2..) = replaced {
+                output::note(format_args!("{address}: replaced {count} siblings with this value"));
             }
             if self.json {
                 let tag = serde_json::json!({"tag": stored.tag().to_string()});
                 let stored = json::merged(json::stored(address, &stored, replaced), tag);
                 output::json(&trace::add(stored, trace.as_ref()))?;
             } else {
-                let (nodes, disks) = (text::count(stored.replicas.into(), "node"), stored.durable);
-                output::confirm(format_args!(
-                    "stored {address}: acknowledged by {nodes} ({disks} from disk)"
-                ));
+                output::confirm(format_args!("stored {address}: {}", acknowledged(&stored)));
             }
             Ok(Exit::Ok)
         });

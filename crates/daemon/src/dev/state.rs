@@ -4,11 +4,13 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use clap::Subcommand;
 use dynkv_client::ring::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::regions::{DELAY_MS, Regions};
+use crate::config::parse_duration;
 
 /// The processes of a development cluster, and their faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,39 +76,91 @@ pub struct Load {
 }
 
 /// An action of the user on the cluster: a subcommand of `dyn dev`, and a request to `/v1/dev`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Subcommand)]
 #[serde(tag = "action", rename_all = "lowercase")]
-#[allow(missing_docs, reason = "the help of `dyn dev` describes each action with its arguments")]
 pub enum Action {
+    /// Let a node crash, and wait until the others notice it
+    ///
+    /// The node ends like a process that is killed. The writes that it has acknowledged are on its
+    /// disk.
     Stop {
+        /// The node, for example n3
         node: NodeId,
+        /// Stop it gracefully, like a process on SIGTERM
+        #[arg(long)]
         #[serde(default)]
         graceful: bool,
     },
+    /// Start a stopped node or continue a paused one, and wait until it has the writes that it
+    /// missed
     Start {
+        /// The node, for example n3
         node: NodeId,
     },
+    /// Let a node hang, and wait until the others notice it
+    ///
+    /// The node does nothing, like a process after SIGSTOP. `dyn dev start` continues it.
     Pause {
+        /// The node, for example n3
         node: NodeId,
     },
+    /// Replace the disk of a node by an empty one, and wait until it has its data again
+    ///
+    /// The node copies its data from the others. Wipe one node at a time, because a write that only
+    /// the wiped disks held is lost.
     Wipe {
+        /// The node, for example n3
         node: NodeId,
     },
+    /// Cut the connection between two nodes, and wait until they notice it
+    ///
+    /// Clients still reach both nodes. The name of a region stands for all its nodes.
     Cut {
+        /// One node
+        #[arg(value_name = "NODE")]
         from: NodeId,
+        /// The other node
+        #[arg(value_name = "NODE")]
         to: NodeId,
+        /// Lose only what the first node sends to the second one
+        #[arg(long)]
         #[serde(default)]
         one_way: bool,
     },
+    /// Delay everything that a node sends, to nodes and to clients
+    ///
+    /// The HTTP gateway runs in the same process as the nodes, and reaches them without a network.
+    /// So an HTTP request is delayed only when one replica sends it to another.
     Slow {
+        /// The node, for example n3
         node: NodeId,
+        /// The delay, for example 50ms; at most 1s, and 0 for none
+        #[arg(long = "by", value_name = "TIME", value_parser = parse_delay)]
         by_ms: u64,
     },
+    /// End all cuts and delays, and wait until the nodes are up to date
     Heal,
+    /// Let a further node join, and wait until it has its share of the data
     Add,
+    /// Send some requests each second, to have something to watch
+    ///
+    /// The requests use 200 keys of the bucket `load`. Some puts of a key are concurrent, so
+    /// siblings come and go.
     Load {
+        /// How many requests a second; 0 ends the load
+        #[arg(default_value_t = 20)]
         per_second: u32,
     },
+}
+
+/// Reads a delay in milliseconds.
+fn parse_delay(text: &str) -> Result<u64, String> {
+    if ["0", "0ms", "0s"].contains(&text) {
+        return Ok(0);
+    }
+    let delay =
+        parse_duration(text).map_err(|_| "write a time, for example 50ms, or 0 for none")?;
+    Ok(delay.as_millis() as u64)
 }
 
 impl State {

@@ -14,7 +14,7 @@ use crate::DaemonError;
 use crate::cores::host_of;
 
 /// The folder of the node `id`. `all` are the nodes of the process.
-pub fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBuf, DaemonError> {
+pub(super) fn folder_of(dir: &Path, id: NodeId, all: &[NodeId]) -> Result<PathBuf, DaemonError> {
     let own = dir.join(id.as_str());
     let is_at_top = match owner(dir) {
         Some(owner) => owner == id,
@@ -75,7 +75,7 @@ fn later_folder(dir: &Path, folder: &Path, id: NodeId) -> Option<PathBuf> {
 ///
 /// Refuses the directory of another host. The nodes `all` may run elsewhere, and would count as
 /// lost disks here. A single node makes this check itself.
-pub fn check_others(dir: &Path, all: &[NodeId]) -> Result<(), DaemonError> {
+pub(super) fn check_others(dir: &Path, all: &[NodeId]) -> Result<(), DaemonError> {
     let folders = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let folders = folders.chain((all.len() > 1).then(|| dir.into()));
     let (own, others): (BTreeSet<NodeId>, BTreeSet<NodeId>) =

@@ -14,7 +14,7 @@ use crate::DaemonError;
 use crate::http::{Http, HttpsFiles, Listen, Upstream};
 
 /// Where to answer HTTP requests, and with which certificate.
-pub type Https = (SocketAddr, HttpsFiles);
+pub(super) type Https = (SocketAddr, HttpsFiles);
 
 pub(super) struct SharedGateway {
     https: Option<Https>,

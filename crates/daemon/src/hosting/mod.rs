@@ -4,6 +4,7 @@ mod events;
 pub mod folders;
 mod gateway;
 mod run;
+mod start;
 mod systemd;
 
 use std::collections::BTreeSet;
@@ -17,16 +18,17 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
-pub use self::gateway::Https;
+use self::gateway::Https;
 use self::gateway::SharedGateway;
 pub use self::run::Outcome;
 use self::run::{End, run_once};
+pub use self::start::Start;
 use crate::DaemonError;
 use crate::block_on;
 use crate::config::{Engine, NodeFile};
 use crate::files;
 use crate::messages;
-use crate::reload::{self, NodeFiles};
+use crate::reload;
 use crate::signals::{Reload, Stop};
 use dynkv_admin::text;
 
@@ -37,24 +39,22 @@ const RETRY: Duration = Duration::from_secs(30);
 const STACK_BYTES: usize = 8 << 20;
 
 /// A node to run.
-pub struct HostedNode {
+struct HostedNode {
     /// The id in its certificate.
-    pub id: NodeId,
+    id: NodeId,
     /// Where it keeps its data.
-    pub engine: Engine,
+    engine: Engine,
     /// Its share of the settings of the process.
-    pub config: NodeConfig,
+    config: NodeConfig,
     /// The member as which the node joins, if it is to join.
-    pub join: Option<Member>,
+    join: Option<Member>,
 }
 
 /// What the nodes of a process share.
-pub struct Host {
-    files: NodeFiles,
-    read: ReadNodes,
+struct Host {
+    options: Start,
     /// The configuration file at the start.
     settings: NodeFile,
-    json: bool,
     gateway: SharedGateway,
     /// All nodes that the process has started.
     nodes: Mutex<Vec<NodeId>>,
@@ -62,17 +62,12 @@ pub struct Host {
     stopping: watch::Sender<Option<&'static str>>,
 }
 
-/// Reads the present settings of all nodes, and those of their gateway.
-pub type ReadNodes = Box<dyn Fn() -> Result<(Vec<HostedNode>, Option<Https>), DaemonError> + Sync>;
-
 impl Host {
-    /// A host without running nodes. With `json`, it prints its events as lines of JSON.
-    pub fn new(files: NodeFiles, read: ReadNodes, json: bool, https: Option<Https>) -> Host {
+    /// A host without running nodes.
+    fn new(options: Start, https: Option<Https>) -> Host {
         Host {
-            settings: files.settings().unwrap_or_default(),
-            files,
-            read,
-            json,
+            settings: options.files.settings().unwrap_or_default(),
+            options,
             gateway: SharedGateway::new(https),
             nodes: Mutex::default(),
             stopping: watch::Sender::new(None),
@@ -84,7 +79,7 @@ impl Host {
     ///
     /// If a node fails, all stop in order, so that a service manager starts them again. A node
     /// ends alone if it leaves the cluster, cannot join, or was added and has not served yet.
-    pub fn run(&self, nodes: Vec<HostedNode>) -> Result<Outcome, DaemonError> {
+    fn run(&self, nodes: Vec<HostedNode>) -> Result<Outcome, DaemonError> {
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
         systemd::expect(&ids);
         self.gateway.expect(&ids);
@@ -108,7 +103,7 @@ impl Host {
 
     /// Logs the settings that have changed since the start, and that no reload applies.
     fn note_changed_settings(&self) {
-        let Ok(present) = self.files.settings() else { return };
+        let Ok(present) = self.options.files.settings() else { return };
         let names = text::join(present.awaiting_restart(&self.settings));
         if !names.is_empty() {
             tracing::warn!(
@@ -121,7 +116,7 @@ impl Host {
     /// Why the process would not start with its present settings. Nodes report their certificates
     /// themselves.
     fn settings_error(&self) -> Option<String> {
-        let read = (self.read)().and_then(|(_, https)| {
+        let read = self.options.clone().resolve().and_then(|(_, https)| {
             let mut paths = https.iter().flat_map(|(_, files)| files.paths());
             Ok(paths.try_for_each(|path| files::read_text(&path).map(drop))?)
         });
@@ -136,7 +131,7 @@ impl Host {
         block_on(async {
             let mut stop = Stop::listen()?.or_after(self.stopping.subscribe());
             let mut reload = Reload::listen()?;
-            reload.watch(self.files.paths(self.gateway.files()));
+            reload.watch(self.options.files.paths(self.gateway.files()));
             loop {
                 // A disk that turned out to be an old copy is set aside by the next start.
                 match run_once(self, &mut node, &mut stop, &mut reload).await? {
@@ -181,7 +176,7 @@ impl Threads<'_, '_> {
         let host = self.host;
         // Before anything else: a signal must not end the process while a store opens.
         let (mut stop, mut reload) = (Stop::listen()?, Reload::listen()?);
-        reload.watch(host.files.paths(None));
+        reload.watch(host.options.files.paths(None));
         self.start(nodes)?;
         let mut result = Ok(Outcome::Stopped);
         while !self.running.is_empty() {
@@ -199,7 +194,7 @@ impl Threads<'_, '_> {
                 // A thread that has just begun does not listen for signals yet.
                 signal = stop.recv() => host.stop(signal),
                 () = reload.recv() => {
-                    reload.watch(host.files.paths(None));
+                    reload.watch(host.options.files.paths(None));
                     host.note_changed_settings();
                     self.grow();
                 }
@@ -238,13 +233,13 @@ impl Threads<'_, '_> {
     fn grow(&mut self) {
         self.retries = false;
         // The running nodes report files that cannot be read.
-        let Ok((_, identities)) = self.host.files.read() else { return };
+        let Ok((_, identities)) = self.host.options.files.read() else { return };
         let has = |id: &NodeId| identities.iter().any(|it| it.name().node_id() == Some(id));
         // These are the files of another host, whose nodes must not run twice.
         if !self.running.iter().all(has) || self.host.is_stopping() {
             return;
         }
-        let started = (self.host.read)().and_then(|(mut nodes, _)| {
+        let started = self.host.options.clone().resolve().and_then(|(mut nodes, _)| {
             nodes.retain(|it| !self.running.contains(&it.id) && !self.departed.contains(&it.id));
             let Some(first) = nodes.first() else { return Ok(()) };
             let ids = text::join(nodes.iter().map(|node| node.id));

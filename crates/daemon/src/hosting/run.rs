@@ -84,7 +84,7 @@ pub(super) async fn run_once(
     };
     let id = node.id();
     node.set_neighbours(host.nodes.lock().clone());
-    let events = Events::new(host.json, &node);
+    let events = Events::new(host.options.json, &node);
     events
         .tell("listening", &format!("node {id} of cluster {cluster} listens on {}", events.listen));
     match host.gateway.attach(&node, config.identity.clone()).await {
@@ -195,9 +195,9 @@ async fn follow_reloads(
 ) -> Infallible {
     loop {
         reload.recv().await;
-        reload.watch(host.files.paths(host.gateway.files()));
+        reload.watch(host.options.files.paths(host.gateway.files()));
         node.set_settings_error(host.settings_error());
-        if let Some(identity) = host.files.reload(node) {
+        if let Some(identity) = host.options.files.reload(node) {
             config.identity = identity;
         }
         host.gateway.renew(node.id(), config.identity.clone()).await;

@@ -7,7 +7,7 @@ use std::path::Path;
 use dynkv_admin::snapshots::{Coverage, Manifest, Progress, verify_parts};
 use dynkv_admin::{AdminError, text};
 use dynkv_client::proto::Buckets;
-use dynkv_node::MergedSnapshots;
+use dynkv_datadir::snapshot::MergedSnapshots;
 use serde_json::json;
 
 use super::Selection;

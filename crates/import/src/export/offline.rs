@@ -8,8 +8,8 @@ use bytes::Bytes;
 use dynkv_admin::address::Address;
 use dynkv_admin::{AdminError, text};
 use dynkv_client::proto::State;
-use dynkv_node::NodeCopy;
-use dynkv_node::storage::StorageError;
+use dynkv_datadir::salvage::offline::NodeCopy;
+use dynkv_store::StorageError;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

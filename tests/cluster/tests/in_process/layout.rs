@@ -19,14 +19,22 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dynkv-daemon",
             "dynkv-import",
             "dynkv-node",
+            "dynkv-datadir",
+            "dynkv-store",
             "dynkv-redis",
             "dynkv-http",
             "dynkv-admin",
             "dynkv-client",
         ],
     ),
-    ("dynkv-import", &["dynkv-node", "dynkv-http", "dynkv-admin", "dynkv-client"]),
-    ("dynkv-daemon", &["dynkv-node", "dynkv-redis", "dynkv-http", "dynkv-admin", "dynkv-client"]),
+    (
+        "dynkv-import",
+        &["dynkv-datadir", "dynkv-store", "dynkv-http", "dynkv-admin", "dynkv-client"],
+    ),
+    (
+        "dynkv-daemon",
+        &["dynkv-node", "dynkv-store", "dynkv-redis", "dynkv-http", "dynkv-admin", "dynkv-client"],
+    ),
     ("dynkv-bench", &["dynkv-admin", "dynkv-client"]),
     ("dynkv-redis", &["dynkv-http", "dynkv-admin", "dynkv-client"]),
     ("dynkv-http", &["dynkv-admin", "dynkv-client"]),
@@ -83,15 +91,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
 /// Packages that stand alone: only a feature that a user turns on joins them with another package.
 const ALONE: [&str; 4] = ["dynkv-ring", "dynkv-vclock", "dynkv-merkle", "dynkv-gossip"];
 
-/// Libraries that only one package may use, even for development.
-const HIDDEN: &[(&str, &str)] = &[
-    ("quinn", "dynkv-net"),
-    ("quinn-proto", "dynkv-net"),
-    ("rustls", "dynkv-net"),
-    ("rcgen", "dynkv-net"),
-    ("x509-parser", "dynkv-net"),
-    ("fjall", "dynkv-store"),
-    ("clap", "dynkv-cli"),
+/// Libraries that only these packages may use, even for development.
+const HIDDEN: &[(&str, &[&str])] = &[
+    ("quinn", &["dynkv-net"]),
+    ("quinn-proto", &["dynkv-net"]),
+    ("rustls", &["dynkv-net"]),
+    ("rcgen", &["dynkv-net"]),
+    ("x509-parser", &["dynkv-net"]),
+    ("fjall", &["dynkv-store"]),
+    ("clap", &["dynkv-cli", "dynkv-import", "dynkv-daemon", "dynkv-bench"]),
 ];
 
 /// Packages without I/O, and the libraries that they must not use: runtimes, sockets, clocks and
@@ -174,13 +182,13 @@ fn small_packages_are_joined_by_features_only() {
 }
 
 #[test]
-fn libraries_are_used_by_one_package_only() {
+fn libraries_are_used_by_their_owners_only() {
     let metadata = metadata();
     for package in members(&metadata).into_iter().filter(|package| is_published(package)) {
         for dependency in &package.dependencies {
             let hidden = HIDDEN.iter().find(|(library, _)| *library == dependency.name);
-            if let Some((library, user)) = hidden {
-                assert_eq!(package.name.as_str(), *user, "only {user} may use {library}");
+            if let Some((library, users)) = hidden {
+                assert!(users.contains(&package.name.as_str()), "only {users:?} may use {library}");
             }
             if PURE.contains(&package.name.as_str()) && dependency.kind == DependencyKind::Normal {
                 assert!(

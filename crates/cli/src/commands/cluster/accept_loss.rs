@@ -19,7 +19,7 @@ use crate::output;
 /// exist, start the nodes on them instead. For a removed node, the command only ends the warning of
 /// stranded writes. Needs an admin's certificate.
 #[derive(Debug, Args)]
-pub(super) struct AcceptLoss {
+pub(crate) struct AcceptLoss {
     /// The nodes whose former disks are gone for good, as `dyn diag` names them
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<NodeId>,

@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// command. It waits until all members serve. Needs an admin's cluster file (`dyn cert client NAME
 /// --role admin`).
 #[derive(Debug, Args)]
-pub(super) struct Create {
+pub(crate) struct Create {
     /// One of the first members; may be repeated. With cores=C, it is a host with all the nodes of
     /// `dyn cert node ID --cores C`
     #[arg(

@@ -17,7 +17,7 @@ use crate::output;
 /// The command is refused until every member has said that it knows the feature, including members
 /// that are down. Needs an admin's certificate.
 #[derive(Debug, Args)]
-pub(super) struct Enable {
+pub(crate) struct Enable {
     /// The feature, as in the list of `dyn cluster features`
     #[arg(value_name = "FEATURE")]
     feature: Feature,

@@ -13,7 +13,7 @@ use dynkv_client::net::certs::{CertificateAuthority, Validity, hosts_of};
 use dynkv_client::net::{Identity, PeerName, Role};
 use dynkv_client::ring::Member;
 use dynkv_daemon::authority::{ca_paths, issue_nodes, load_ca, nodes_in, save_ca};
-use dynkv_daemon::config::{NodeFile, TEMPLATE};
+use dynkv_daemon::config::{NodeFile, TEMPLATE, place_parser};
 use dynkv_daemon::cores::{Cores, HostSpec, node_ids, partitions_for};
 use toml::Value;
 
@@ -23,7 +23,6 @@ use crate::exit::Exit;
 use crate::files::{self, Access};
 use crate::output;
 use crate::text::{join, printable, quoted};
-use crate::typed::place_parser;
 
 /// The admin's cluster file. It is written last, so hosts that come after it are added ones.
 const CLUSTER_FILE: &str = "ops.toml";
@@ -38,7 +37,7 @@ const CA_FOLDER: &str = "ca";
 /// joins the cluster, or with more cores to add nodes to the folder of a host. An existing host
 /// keeps its other settings, and stderr names those that differ from the options.
 #[derive(Debug, Args)]
-pub(super) struct Init {
+pub(crate) struct Init {
     /// The cluster's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'
     name: String,
     /// The name or IP address of each host. ID is that of its node [default: the name up to its
@@ -101,7 +100,7 @@ impl Init {
         let mut hosts = parse_hosts(&self.hosts, self.port, self.cores, &out)?;
         let (ca_folder, cluster_file) = (out.join(CA_FOLDER), out.join(CLUSTER_FILE));
         let earlier = cluster_file.exists().then(|| ClusterFile::load(&cluster_file));
-        let earlier = earlier.transpose().map_err(CliError::ClusterFile)?;
+        let earlier = earlier.transpose()?;
         let joins = earlier.is_some();
         let folders =
             Vec::from_iter(hosts.iter().map(|host| out.join(host.first.member.id.as_str())));
@@ -189,7 +188,7 @@ impl Init {
                 certificate: issued.cert_pem,
                 key: issued.key_pem,
             };
-            file.save(&cluster_file).map_err(CliError::ClusterFile)?;
+            file.save(&cluster_file)?;
         }
         if !has_ca {
             let out = printable(&out.to_string_lossy());

@@ -11,21 +11,15 @@ mod init;
 mod plan;
 mod report;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 
 /// Create a cluster, change its members, show past changes, and enable features
-#[derive(Debug, Args)]
-pub(crate) struct Cluster {
-    #[command(subcommand)]
-    command: ClusterCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum ClusterCommand {
+pub(crate) enum Cluster {
     Init(init::Init),
     Create(create::Create),
     Plan(plan::PlanCommand),
@@ -38,15 +32,15 @@ enum ClusterCommand {
 
 impl Cluster {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        match self.command {
-            ClusterCommand::Init(init) => init.run(),
-            ClusterCommand::Create(create) => create.run(),
-            ClusterCommand::Plan(plan) => block_on(plan.run()),
-            ClusterCommand::Apply(apply) => block_on(apply.run()),
-            ClusterCommand::History(history) => block_on(history.run()),
-            ClusterCommand::Features(features) => block_on(features.run()),
-            ClusterCommand::Enable(enable) => block_on(enable.run()),
-            ClusterCommand::AcceptLoss(accept) => block_on(accept.run()),
+        match self {
+            Cluster::Init(init) => init.run(),
+            Cluster::Create(create) => create.run(),
+            Cluster::Plan(plan) => block_on(plan.run()),
+            Cluster::Apply(apply) => block_on(apply.run()),
+            Cluster::History(history) => block_on(history.run()),
+            Cluster::Features(features) => block_on(features.run()),
+            Cluster::Enable(enable) => block_on(enable.run()),
+            Cluster::AcceptLoss(accept) => block_on(accept.run()),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! `dyn dev`
 
 mod drill;
-mod http;
 mod play;
 mod remote;
 mod rest;
@@ -19,18 +18,17 @@ use dynkv_daemon::dev::cluster::DevCluster;
 use dynkv_daemon::dev::folder::Folder;
 use dynkv_daemon::dev::regions::{DELAY_MS, Regions};
 use dynkv_daemon::http::{DevHttp, Http, Listen, Upstream};
+use dynkv_daemon::logging::LogOptions;
 use dynkv_daemon::signals::Stop;
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use self::drill::Drill;
-use self::http::HttpArguments;
 use self::play::Play;
 use crate::connection::{block_on, named_file};
 use crate::error::CliError;
 use crate::exit::Exit;
-use crate::serving::LogOptions;
 use crate::{output, text};
 
 /// Run a cluster on this machine, for trying out and for development
@@ -55,7 +53,7 @@ pub(crate) struct Dev {
     regions: Option<Regions>,
     /// The folder for certificates and data [default: $XDG_DATA_HOME/dynkv/dev; subcommands use the
     /// folder of the file that $DYN_CLUSTER names, if it is set]
-    #[arg(long, value_name = "DIR", global = true, value_parser = crate::typed::place_parser())]
+    #[arg(long, value_name = "DIR", global = true, value_parser = dynkv_daemon::config::place_parser())]
     dir: Option<PathBuf>,
     /// Fill a new cluster with the keys of the backup in this folder. --dir must be empty or new.
     /// The cluster that the backup comes from is not contacted. The ports serve only your user
@@ -66,7 +64,7 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "BASE", value_parser = clap::value_parser!(u16).range(1..=65_520))]
     port: Option<u16>,
     #[command(flatten)]
-    http: HttpArguments,
+    http: DevHttp,
     /// Print one line of JSON when the cluster is ready, or when a subcommand has acted
     #[arg(long, global = true)]
     json: bool,
@@ -100,7 +98,8 @@ impl Dev {
             }
         };
         let drill = Drill::read(&dir)?;
-        let http = self.http.clone().options(drill.is_some());
+        let mut http = self.http.clone();
+        http.is_private = drill.is_some();
         let to_fill = self.from.is_some().then_some(&*dir);
         let cluster = Arc::new(DevCluster::new(folder, self.port, ended)?);
         block_on(async {
@@ -237,7 +236,7 @@ async fn start(
         let region = regions.names().get(at).copied();
         let nodes = cluster.state().running().filter(|it| regions.of(*it) == region).collect();
         let listen = Listen::Dev(cluster.playground(), options.clone());
-        let identity = file.identity().map_err(CliError::ClusterFile)?;
+        let identity = file.identity()?;
         let upstream = Upstream::Node { identity, seeds: file.seeds.clone() };
         gateways.push(Http::start(listen, upstream, nodes).await?);
         options = options.at_next_port();

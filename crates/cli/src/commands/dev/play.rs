@@ -23,109 +23,16 @@ const WRITE_QUORUM: usize = 2;
 pub(super) enum Play {
     /// Show which nodes run, and which faults are in effect
     Status,
-    /// Let a node crash, and wait until the others notice it
-    ///
-    /// The node ends like a process that is killed. The writes that it has acknowledged are on its
-    /// disk.
-    Stop {
-        /// The node, for example n3
-        node: NodeId,
-        /// Stop it gracefully, like a process on SIGTERM
-        #[arg(long)]
-        graceful: bool,
-    },
-    /// Start a stopped node or continue a paused one, and wait until it has the writes that it
-    /// missed
-    Start {
-        /// The node, for example n3
-        node: NodeId,
-    },
-    /// Let a node hang, and wait until the others notice it
-    ///
-    /// The node does nothing, like a process after SIGSTOP. `dyn dev start` continues it.
-    Pause {
-        /// The node, for example n3
-        node: NodeId,
-    },
-    /// Replace the disk of a node by an empty one, and wait until it has its data again
-    ///
-    /// The node copies its data from the others. Wipe one node at a time, because a write that only
-    /// the wiped disks held is lost.
-    Wipe {
-        /// The node, for example n3
-        node: NodeId,
-    },
-    /// Cut the connection between two nodes, and wait until they notice it
-    ///
-    /// Clients still reach both nodes. The name of a region stands for all its nodes.
-    Cut {
-        /// One node
-        #[arg(value_name = "NODE")]
-        from: NodeId,
-        /// The other node
-        #[arg(value_name = "NODE")]
-        to: NodeId,
-        /// Lose only what the first node sends to the second one
-        #[arg(long)]
-        one_way: bool,
-    },
-    /// Delay everything that a node sends, to nodes and to clients
-    ///
-    /// The HTTP gateway runs in the same process as the nodes, and reaches them without a network.
-    /// So an HTTP request is delayed only when one replica sends it to another.
-    Slow {
-        /// The node, for example n3
-        node: NodeId,
-        /// The delay, for example 50ms; at most 1s, and 0 for none
-        #[arg(long = "by", value_name = "TIME", value_parser = parse_delay)]
-        by_ms: u64,
-    },
-    /// End all cuts and delays, and wait until the nodes are up to date
-    Heal,
-    /// Let a further node join, and wait until it has its share of the data
-    Add,
-    /// Send some requests each second, to have something to watch
-    ///
-    /// The requests use 200 keys of the bucket `load`. Some puts of a key are concurrent, so
-    /// siblings come and go.
-    Load {
-        /// How many requests a second; 0 ends the load
-        #[arg(default_value_t = 20)]
-        per_second: u32,
-    },
-}
-
-/// Reads a delay in milliseconds.
-fn parse_delay(text: &str) -> Result<u64, String> {
-    if ["0", "0ms", "0s"].contains(&text) {
-        return Ok(0);
-    }
-    let delay =
-        text::parse_duration(text).map_err(|_| "write a time, for example 50ms, or 0 for none")?;
-    Ok(delay.as_millis() as u64)
+    #[command(flatten)]
+    Act(Action),
 }
 
 impl Play {
-    fn action(self) -> Option<Action> {
-        Some(match self {
-            Play::Status => return None,
-            Play::Stop { node, graceful } => Action::Stop { node, graceful },
-            Play::Start { node } => Action::Start { node },
-            Play::Pause { node } => Action::Pause { node },
-            Play::Wipe { node } => Action::Wipe { node },
-            Play::Cut { from, to, one_way } => Action::Cut { from, to, one_way },
-            Play::Slow { node, by_ms } => Action::Slow { node, by_ms },
-            Play::Heal => Action::Heal,
-            Play::Add => Action::Add,
-            Play::Load { per_second } => Action::Load { per_second },
-        })
-    }
-
     /// Acts on the cluster that runs in `dir`.
     pub(super) fn run(self, dir: &Path, json: bool) -> Result<Exit, CliError> {
         block_on(async {
             let (remote, before) = Remote::find(dir).await?;
-            let Some(action) = self.action() else {
+            let Play::Act(action) = self else {
                 if json {
                     output::json(&json!(before))?;
                 } else {
@@ -144,7 +51,7 @@ impl Play {
                 && state.running().next().is_some()
             {
                 let file = ClusterFile::load(dir.join("cluster.toml"));
-                let client = Client::connect(&file.map_err(CliError::ClusterFile)?).await?;
+                let client = Client::connect(&file?).await?;
                 output::line(match wait_for(&client, &state, &rest).await {
                     Ok(took) => {
                         format!("{text} after {}: {next}", text::duration(took.as_millis() as u64))

@@ -4,7 +4,7 @@ mod all;
 mod diff;
 mod roots;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use crate::connection::block_on;
 use crate::error::CliError;
@@ -14,23 +14,17 @@ use crate::exit::Exit;
 ///
 /// Nodes compare themselves every few seconds and repair differences by themselves. These commands
 /// only show the state.
-#[derive(Debug, Args)]
-pub(crate) struct Merkle {
-    #[command(subcommand)]
-    command: MerkleCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum MerkleCommand {
+pub(crate) enum Merkle {
     Roots(roots::Roots),
     Diff(diff::Diff),
 }
 
 impl Merkle {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        match self.command {
-            MerkleCommand::Roots(roots) => block_on(roots.run()),
-            MerkleCommand::Diff(diff) => block_on(diff.run()),
+        match self {
+            Merkle::Roots(roots) => block_on(roots.run()),
+            Merkle::Diff(diff) => block_on(diff.run()),
         }
     }
 }

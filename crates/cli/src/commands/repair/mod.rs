@@ -4,7 +4,7 @@ mod start;
 mod status;
 mod stop;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use dynkv_admin::repairs::{RepairAnswer, RepairsReport, Run, ask_repairs};
 use dynkv_client::proto::RepairRun;
 
@@ -19,14 +19,8 @@ use crate::{output, text};
 ///
 /// Each pair of nodes does this by itself every 5 to 30 s. The command is for when you do not want
 /// to wait, or want to watch, for example after the loss of a disk.
-#[derive(Debug, Args)]
-pub(crate) struct Repair {
-    #[command(subcommand)]
-    command: RepairCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum RepairCommand {
+pub(crate) enum Repair {
     Start(start::Start),
     Status(status::Status),
     Stop(stop::Stop),
@@ -34,10 +28,10 @@ enum RepairCommand {
 
 impl Repair {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        match self.command {
-            RepairCommand::Start(start) => block_on(start.run()),
-            RepairCommand::Status(status) => block_on(status.run()),
-            RepairCommand::Stop(stop) => block_on(stop.run()),
+        match self {
+            Repair::Start(start) => block_on(start.run()),
+            Repair::Status(status) => block_on(status.run()),
+            Repair::Stop(stop) => block_on(stop.run()),
         }
     }
 }

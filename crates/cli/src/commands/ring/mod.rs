@@ -26,14 +26,8 @@ use crate::watch::Watch;
 use crate::{output, screen};
 
 /// Show the ring: the members and their shares, and where a key is stored
-#[derive(Debug, Args)]
-pub(crate) struct Ring {
-    #[command(subcommand)]
-    command: RingCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum RingCommand {
+pub(crate) enum Ring {
     Show(Show),
     Locate(Locate),
 }
@@ -48,7 +42,7 @@ enum RingCommand {
 /// replica of each partition. There, STATUS says whether a node stays a member, and STATE says
 /// whether it is up.
 #[derive(Debug, Args)]
-struct Show {
+pub(crate) struct Show {
     /// Print the overview also into a pipe, such as that of a pager
     #[arg(long, conflicts_with_all = ["json", "nodes"])]
     overview: bool,
@@ -72,9 +66,9 @@ struct Show {
 
 impl Ring {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        match self.command {
-            RingCommand::Show(show) => block_on(show.run()),
-            RingCommand::Locate(locate) => locate.run(),
+        match self {
+            Ring::Show(show) => block_on(show.run()),
+            Ring::Locate(locate) => locate.run(),
         }
     }
 }

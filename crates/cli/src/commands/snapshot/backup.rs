@@ -26,12 +26,12 @@ use crate::{output, revoked, text};
 /// After an interruption or a failed fetch (also 5), repeat the command within an hour to continue;
 /// later it takes a new snapshot.
 #[derive(Debug, Args)]
-pub(super) struct Backup {
+pub(crate) struct Backup {
     /// The name of the backup. --keep never deletes a backup that you have named [default: the
     /// time, for example backup-20260131-120000]
     name: Option<String>,
     /// The folder for backups. Each backup gets a folder in it
-    #[arg(long, value_name = "DIR", value_parser = crate::typed::place_parser())]
+    #[arg(long, value_name = "DIR", value_parser = dynkv_daemon::config::place_parser())]
     to: PathBuf,
     /// Keep only the latest N complete backups of this cluster in DIR, and at most two incomplete
     /// ones. No complete one is deleted while a node's disk is being refilled [default: keep all]

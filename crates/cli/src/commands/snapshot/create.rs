@@ -23,7 +23,7 @@ use crate::{output, revoked};
 /// writes wait for some milliseconds. Writing the files is background work. Needs an admin's
 /// certificate.
 #[derive(Debug, Args)]
-pub(super) struct Create {
+pub(crate) struct Create {
     /// The name of the snapshot [default: the time, for example 20260131-120000]
     name: Option<String>,
     /// Only this node or host

@@ -18,7 +18,7 @@ use crate::{output, text};
 /// fetch` has copied it, and only while all members confirm that no data lacks copies. Fetched
 /// files are not changed. Needs an admin's certificate.
 #[derive(Debug, Args)]
-pub(super) struct Delete {
+pub(crate) struct Delete {
     /// The name of the snapshot or the store, as `dyn snapshot list` shows it
     name: String,
     /// Only this node or host

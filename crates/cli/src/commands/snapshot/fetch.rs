@@ -18,11 +18,11 @@ use crate::nodes::selected_host;
 /// synced. After an interruption, repeat the command: it transfers only the missing pieces. The
 /// nodes keep their files until `dyn snapshot delete`. Needs an admin's certificate.
 #[derive(Debug, Args)]
-pub(super) struct Fetch {
+pub(crate) struct Fetch {
     /// The name of the snapshot or the store, as `dyn snapshot list` shows it
     name: String,
     /// The folder in which the folder NAME is made
-    #[arg(long, value_name = "DIR", value_parser = crate::typed::place_parser())]
+    #[arg(long, value_name = "DIR", value_parser = dynkv_daemon::config::place_parser())]
     to: PathBuf,
     /// Only this node or host
     #[arg(long, value_name = "NODE")]

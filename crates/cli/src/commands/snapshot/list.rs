@@ -14,7 +14,7 @@ use crate::{output, text};
 
 /// List the snapshots on the nodes, and the stores that were set aside
 #[derive(Debug, Args)]
-pub(super) struct List {
+pub(crate) struct List {
     /// Only this node or host
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,

@@ -9,7 +9,7 @@ mod restore;
 pub(super) mod show;
 mod verify;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -18,14 +18,8 @@ use crate::exit::Exit;
 ///
 /// `dyn snapshot backup --to DIR` backs up the whole cluster to this machine. The commands
 /// `create`, `fetch` and `delete` are its single steps.
-#[derive(Debug, Args)]
-pub(crate) struct Snapshot {
-    #[command(subcommand)]
-    command: SnapshotCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum SnapshotCommand {
+pub(crate) enum Snapshot {
     Backup(backup::Backup),
     Create(create::Create),
     List(list::List),
@@ -37,14 +31,14 @@ enum SnapshotCommand {
 
 impl Snapshot {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
-        match self.command {
-            SnapshotCommand::Backup(backup) => backup.run(),
-            SnapshotCommand::Create(create) => create.run(),
-            SnapshotCommand::List(list) => list.run(),
-            SnapshotCommand::Fetch(fetch) => fetch.run(),
-            SnapshotCommand::Verify(verify) => verify.run(),
-            SnapshotCommand::Delete(delete) => delete.run(),
-            SnapshotCommand::Restore(restore) => restore.run(),
+        match self {
+            Snapshot::Backup(backup) => backup.run(),
+            Snapshot::Create(create) => create.run(),
+            Snapshot::List(list) => list.run(),
+            Snapshot::Fetch(fetch) => fetch.run(),
+            Snapshot::Verify(verify) => verify.run(),
+            Snapshot::Delete(delete) => delete.run(),
+            Snapshot::Restore(restore) => restore.run(),
         }
     }
 }

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use dynkv_admin::snapshots::{Manifest, verify, verify_parts};
 use dynkv_client::ring::NodeId;
-use dynkv_node::{
-    DataDirError, RestoreAs, RestoreError, WholeCluster, note_backup, restore_absent,
-    restore_snapshot, snapshot_founding, snapshot_node, snapshot_set,
+use dynkv_datadir::folder::DataDirError;
+use dynkv_datadir::snapshot::{
+    RestoreAs, RestoreError, WholeCluster, note_backup, restore_absent, restore_snapshot,
+    snapshot_founding, snapshot_node, snapshot_set,
 };
 
 use super::show::{bad_files, with_progress};
@@ -27,7 +28,7 @@ use crate::{output, revoked, text};
 /// serve once more than half of the hosts run with the same backup. Credentials that were revoked
 /// after the backup stay revoked. For that, the command needs the record of `dyn cert revoke`.
 #[derive(Debug, Args)]
-pub(super) struct Restore {
+pub(crate) struct Restore {
     /// The folder of a backup. Or a snapshot file, or the files of all nodes of a host. Several
     /// nodes get a folder each in DIR
     #[arg(value_name = "PATH", required = true)]
@@ -36,7 +37,7 @@ pub(super) struct Restore {
     #[arg(long, value_name = "NODE")]
     node: Option<NodeId>,
     /// The new data directory
-    #[arg(long, value_name = "DIR", value_parser = crate::typed::place_parser())]
+    #[arg(long, value_name = "DIR", value_parser = dynkv_daemon::config::place_parser())]
     data_dir: PathBuf,
     /// All nodes of the cluster are restored from the same backup, and none of them runs
     #[arg(long)]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use dynkv_admin::snapshots::{Coverage, Progress, VerifyReport, verify, verify_on_nodes};
 use dynkv_client::ring::NodeId;
-use dynkv_node::MergedSnapshots;
+use dynkv_datadir::snapshot::MergedSnapshots;
 use serde_json::json;
 
 use super::show::{bad_files, with_progress};
@@ -21,7 +21,7 @@ use crate::{output, text};
 /// exit code is 3 if a file is missing, damaged or cannot be read. It is 5 if the files of a folder
 /// are intact, but the whole cluster cannot be restored from them.
 #[derive(Debug, Args)]
-pub(super) struct Verify {
+pub(crate) struct Verify {
     /// The folder of a backup or a fetch, or one snapshot file; with --on-nodes a snapshot's name
     #[arg(value_name = "PATH")]
     path: PathBuf,
