@@ -110,14 +110,12 @@ impl TemporaryCluster {
 
     /// Checks that all nodes still run. A cluster with a dead node would give wrong results.
     pub(crate) fn check(&mut self) -> Result<(), AdminError> {
-        match self
-            .nodes
-            .iter_mut()
-            .find_map(|node| matches!(node.child.try_wait(), Ok(Some(_))).then_some(node))
-        {
-            Some(node) => Err(node.failed()),
-            None => Ok(()),
+        for node in &mut self.nodes {
+            if let Ok(Some(_)) = node.child.try_wait() {
+                return Err(node.failed());
+            }
         }
+        Ok(())
     }
 }
 

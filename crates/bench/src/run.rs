@@ -90,17 +90,14 @@ impl Bench {
         progress: Progress,
     ) -> Result<Bench, AdminError> {
         let mut bucket_empty = true;
-        if let Some(client) = clients.first() {
-            let mut list = client.list(&settings.bucket).page_keys(1);
-            while bucket_empty && let Some(page) = list.next().await {
-                let page =
-                    page.map_err(AdminError::of(format!("listing bucket {}", settings.bucket)))?;
-                bucket_empty = page.keys.is_empty();
-            }
+        let client = &clients[0];
+        let mut list = client.list(&settings.bucket).page_keys(1);
+        while bucket_empty && let Some(page) = list.next().await {
+            let page =
+                page.map_err(AdminError::of(format!("listing bucket {}", settings.bucket)))?;
+            bucket_empty = page.keys.is_empty();
         }
-        let limit = clients.first().map_or(u32::MAX, |client| {
-            client.view().buckets().get(&settings.bucket).value_bytes_max
-        });
+        let limit = client.view().buckets().get(&settings.bucket).value_bytes_max;
         let mut rng = SmallRng::seed_from_u64(settings.seed);
         let values = Values::new(settings.value_bytes, limit, &mut rng)
             .map_err(|error| AdminError::Invalid(error.to_string()))?;

@@ -81,7 +81,8 @@ fn load(path: &Path) -> Result<ClusterFile, CliError> {
     match file.identity() {
         Ok(_) => Ok(file),
         Err(source @ ClusterFileError::Certificate(_)) => {
-            Err(CliError::ClusterCertificate { path: path.to_owned(), source })
+            let path = path.display();
+            Err(CliError::Usage(format!("the certificate in the cluster file {path}: {source}")))
         }
         Err(other) => Err(CliError::ClusterFile(other)),
     }

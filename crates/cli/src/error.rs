@@ -39,8 +39,6 @@ pub(crate) enum CliError {
     Certs(#[from] CertsError),
     #[error(transparent)]
     ClusterFile(#[from] ClusterFileError),
-    #[error("the certificate in the cluster file {}: {source}", path.display())]
-    ClusterCertificate { path: PathBuf, source: ClusterFileError },
     #[error(transparent)]
     Connect(#[from] ConnectError),
     #[error("{what}: {source}")]
@@ -120,7 +118,6 @@ impl CliError {
             | CliError::Name(_)
             | CliError::Certs(_)
             | CliError::ClusterFile(_)
-            | CliError::ClusterCertificate { .. }
             | CliError::Usage(_)
             | CliError::Value(
                 ValueError::NamesFile { .. }

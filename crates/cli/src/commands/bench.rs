@@ -8,7 +8,6 @@ use dynkv_client::proto::check_bucket_name;
 use dynkv_client::{Client, ClusterFile};
 use dynkv_daemon::signals::Stop;
 
-use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
@@ -62,19 +61,17 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
         check_bucket_name(&self.settings.bucket)?;
-        block_on(async {
-            let mut stop = Stop::listen()?;
-            // Dropping the future removes the temporary cluster.
-            tokio::select! {
-                ended = self.measure() => ended,
-                signal = stop.recv() => {
-                    output::note(format_args!("dyn: stopped on {signal}, without a result"));
-                    Ok(Exit::Interrupted)
-                }
+        let mut stop = Stop::listen()?;
+        // Dropping the future removes the temporary cluster.
+        tokio::select! {
+            ended = self.measure() => ended,
+            signal = stop.recv() => {
+                output::note(format_args!("dyn: stopped on {signal}, without a result"));
+                Ok(Exit::Interrupted)
             }
-        })
+        }
     }
 
     async fn measure(&self) -> Result<Exit, CliError> {

@@ -17,7 +17,7 @@ use dynkv_http::json::{buckets_with_sizes, plain_text};
 use serde_json::Value;
 
 use crate::commands::empty::{Deletion, Empty};
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::wait_until_known;
@@ -116,13 +116,13 @@ pub(crate) struct List {
 }
 
 impl Bucket {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
         match self {
-            Bucket::Set(set) => set.run(),
-            Bucket::Show(show) => show.run(),
-            Bucket::List(list) => list.run(),
-            Bucket::Empty(empty) => empty.run(),
-            Bucket::Drop(deletion) => deletion.run(String::new(), true),
+            Bucket::Set(set) => set.run().await,
+            Bucket::Show(show) => show.run().await,
+            Bucket::List(list) => list.run().await,
+            Bucket::Empty(empty) => empty.run().await,
+            Bucket::Drop(deletion) => deletion.run(String::new(), true).await,
         }
     }
 }
@@ -167,7 +167,7 @@ fn without_unit(property: &str, value: &str) -> Result<String, CliError> {
 }
 
 impl Set {
-    fn run(self) -> Result<Exit, CliError> {
+    async fn run(self) -> Result<Exit, CliError> {
         let mut settings = parse_change(&self.bucket, &self.properties)?;
         if let Some(quota) = &self.quota {
             if settings.quota_bytes.is_some() {
@@ -175,30 +175,27 @@ impl Set {
             }
             settings.set("quota", quota)?;
         }
-        block_on(async {
-            let client = self.connection.client().await?;
-            settings.check(&client.view()).map_err(CliError::Usage)?;
-            let what = format!("bucket set {}", self.bucket);
-            let former_conflict = client.view().buckets().get(&self.bucket).conflict;
-            settings.apply(&client).await.map_err(CliError::of(what))?;
-            wait_until_known(&client, output::note).await;
-            let exit = print(&self.bucket, client.view().buckets(), self.json)?;
-            let grace_ms = client.view().buckets().get(&self.bucket).grace_ms;
-            if grace_ms < SHORT_GRACE_MS
-                && self.properties.iter().any(|it| it.starts_with("grace_ms="))
-            {
-                output::note(format_args!(
-                    "warning: the grace period is {grace_ms} ms: with less than 2m, a repeated put can bring back a deleted value"
-                ));
-            }
-            if client.view().buckets().get(&self.bucket).conflict != former_conflict {
-                note_siblings(&client, &self.bucket).await;
-            }
-            if settings.quota_bytes.flatten().is_some() {
-                note_use_of_quota(&client, &self.bucket).await;
-            }
-            Ok(exit)
-        })
+        let client = self.connection.client().await?;
+        settings.check(&client.view()).map_err(CliError::Usage)?;
+        let what = format!("bucket set {}", self.bucket);
+        let former_conflict = client.view().buckets().get(&self.bucket).conflict;
+        settings.apply(&client).await.map_err(CliError::of(what))?;
+        wait_until_known(&client, output::note).await;
+        let exit = print(&self.bucket, client.view().buckets(), self.json)?;
+        let grace_ms = client.view().buckets().get(&self.bucket).grace_ms;
+        if grace_ms < SHORT_GRACE_MS && self.properties.iter().any(|it| it.starts_with("grace_ms="))
+        {
+            output::note(format_args!(
+                "warning: the grace period is {grace_ms} ms: with less than 2m, a repeated put can bring back a deleted value"
+            ));
+        }
+        if client.view().buckets().get(&self.bucket).conflict != former_conflict {
+            note_siblings(&client, &self.bucket).await;
+        }
+        if settings.quota_bytes.flatten().is_some() {
+            note_use_of_quota(&client, &self.bucket).await;
+        }
+        Ok(exit)
     }
 }
 
@@ -227,59 +224,54 @@ async fn note_use_of_quota(client: &Client, bucket: &str) {
 }
 
 impl Show {
-    fn run(self) -> Result<Exit, CliError> {
+    async fn run(self) -> Result<Exit, CliError> {
         check_bucket_name(&self.bucket)?;
-        block_on(async {
-            let client = self.connection.client().await?;
-            let view = client.view();
-            let is_named = view.buckets().iter().any(|(name, _)| name == self.bucket)
-                || BucketFlag::ALL.iter().any(|it| view.buckets().has_flag(&self.bucket, *it))
-                || view.buckets().quorum(&self.bucket) != view.buckets().quorum("")
-                || view.buckets().quota_bytes(&self.bucket).is_some();
-            if !self.json && !is_named && view.buckets().ttl_ms(&self.bucket).is_none() {
-                output::note(format_args!(
-                    "the properties of bucket '{}' were never set: these are the defaults",
-                    self.bucket
-                ));
-            }
-            print(&self.bucket, view.buckets(), self.json)
-        })
+        let client = self.connection.client().await?;
+        let view = client.view();
+        let is_named = view.buckets().iter().any(|(name, _)| name == self.bucket)
+            || BucketFlag::ALL.iter().any(|it| view.buckets().has_flag(&self.bucket, *it))
+            || view.buckets().quorum(&self.bucket) != view.buckets().quorum("")
+            || view.buckets().quota_bytes(&self.bucket).is_some();
+        if !self.json && !is_named && view.buckets().ttl_ms(&self.bucket).is_none() {
+            output::note(format_args!(
+                "the properties of bucket '{}' were never set: these are the defaults",
+                self.bucket
+            ));
+        }
+        print(&self.bucket, view.buckets(), self.json)
     }
 }
 
 impl List {
-    fn run(self) -> Result<Exit, CliError> {
+    async fn run(self) -> Result<Exit, CliError> {
         self.buckets.iter().try_for_each(|bucket| check_bucket_name(bucket))?;
-        block_on(async {
-            let client = self.connection.client().await?;
-            let asked = overview(&client, &self.buckets, client.options().timeout).await;
-            let found = asked.map_err(CliError::of("bucket list".to_owned()))?;
-            let buckets =
-                buckets_with_sizes(&found, client.view().buckets(), &self.buckets, self.all);
-            if self.json {
-                output::json(&buckets.into())?;
-            } else if buckets.is_empty() {
-                output::note("no bucket contains keys");
-            } else {
-                let view = client.view();
-                let defaults = io::stdout().is_terminal().then(|| view.buckets().get(""));
-                output::line(table(&buckets, found.names.complete, defaults))?;
-            }
-            let Overview { names, usage, .. } = found;
-            let full = usage.buckets.iter().filter_map(|(name, size)| size.quota_warning(name));
-            for warning in full.chain(usage.why_partial()) {
-                output::note(format_args!("warning: {}", text::printable(&warning)));
-            }
-            if self.buckets.is_empty() {
-                check_complete(&names)?;
-            } else if !names.complete && usage.why_partial().is_none() {
-                output::note(
-                    "warning: a bucket with `?` may have keys on nodes that do not answer, or are \
+        let client = self.connection.client().await?;
+        let asked = overview(&client, &self.buckets, client.options().timeout).await;
+        let found = asked.map_err(CliError::of("bucket list".to_owned()))?;
+        let buckets = buckets_with_sizes(&found, client.view().buckets(), &self.buckets, self.all);
+        if self.json {
+            output::json(&buckets.into())?;
+        } else if buckets.is_empty() {
+            output::note("no bucket contains keys");
+        } else {
+            let view = client.view();
+            let defaults = io::stdout().is_terminal().then(|| view.buckets().get(""));
+            output::line(table(&buckets, found.names.complete, defaults))?;
+        }
+        let Overview { names, usage, .. } = found;
+        let full = usage.buckets.iter().filter_map(|(name, size)| size.quota_warning(name));
+        for warning in full.chain(usage.why_partial()) {
+            output::note(format_args!("warning: {}", text::printable(&warning)));
+        }
+        if self.buckets.is_empty() {
+            check_complete(&names)?;
+        } else if !names.complete && usage.why_partial().is_none() {
+            output::note(
+                "warning: a bucket with `?` may have keys on nodes that do not answer, or are \
                      still counting them: see `dyn status`, then repeat",
-                );
-            }
-            Ok(if names.complete { Exit::Ok } else { Exit::Unknown })
-        })
+            );
+        }
+        Ok(if names.complete { Exit::Ok } else { Exit::Unknown })
     }
 }
 

@@ -26,7 +26,7 @@ dyn cert client [OPTIONS] --role <reader|writer|admin> --ca <DIR> --seed <HOST:P
 /// hosts, the seeds and the region unless you give them anew, and prints what has changed.
 #[derive(Debug, Args)]
 #[command(override_usage = USAGE)]
-pub(super) struct Client {
+pub(crate) struct Client {
     /// The client's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'
     name: String,
     /// What the client may do: a reader reads, a writer also writes, an admin also changes the

@@ -30,7 +30,7 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// For Prometheus, give `--role reader --bucket dynkv.metrics`. That token reads the metrics, and
 /// none of your buckets.
 #[derive(Debug, Args)]
-pub(super) struct Token {
+pub(crate) struct Token {
     /// The client's name: 1 to 32 of a-z, 0-9, '.', '_' and '-'
     name: String,
     /// The role of the client, as for `dyn cert client`

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::repair::repair_for;
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{NodeAnswer, answer_time, member_ids, selected_host, short_row};
@@ -61,46 +61,44 @@ struct Remnant {
 }
 
 impl Compact {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
-        block_on(async {
-            let client = self.connection.client().await?;
-            let nodes = selected_host(&client.view(), self.node)?;
-            // A replica that has missed a delete would copy the value into its new files.
-            let unrepaired = repair_for("compact", &client, &nodes).await?;
-            // Before the runs, because data that goes during them may stay in the new files.
-            let mut remnants = waiting_data(&client).await;
-            remnants.extend(unrepaired.iter().map(|why| Remnant {
-                kind: "replicas",
-                text: format!("replicas that have missed a delete ({why})"),
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        let nodes = selected_host(&client.view(), self.node)?;
+        // A replica that has missed a delete would copy the value into its new files.
+        let unrepaired = repair_for("compact", &client, &nodes).await?;
+        // Before the runs, because data that goes during them may stay in the new files.
+        let mut remnants = waiting_data(&client).await;
+        remnants.extend(unrepaired.iter().map(|why| Remnant {
+            kind: "replicas",
+            text: format!("replicas that have missed a delete ({why})"),
+        }));
+        let first = join_all(nodes.iter().map(|node| ask(&client, *node, None))).await;
+        let answers = follow(&client, first).await;
+        remnants.extend(other_files(&client, &answers).await);
+        if self.json {
+            let nodes = Vec::from_iter(answers.iter().map(|row| {
+                let error = why_undone(row);
+                let bytes = row.answer.as_ref().ok().map(|reply| reply.done_bytes);
+                let done = error.is_none();
+                json!({"node": row.node, "done": done, "replaced_bytes": bytes, "error": error})
             }));
-            let first = join_all(nodes.iter().map(|node| ask(&client, *node, None))).await;
-            let answers = follow(&client, first).await;
-            remnants.extend(other_files(&client, &answers).await);
-            if self.json {
-                let nodes = Vec::from_iter(answers.iter().map(|row| {
-                    let error = why_undone(row);
-                    let bytes = row.answer.as_ref().ok().map(|reply| reply.done_bytes);
-                    let done = error.is_none();
-                    json!({"node": row.node, "done": done, "replaced_bytes": bytes, "error": error})
-                }));
-                output::json(&json!({"nodes": nodes, "may_hold_old_data": remnants}))?;
-            } else {
-                output::line(table(&answers))?;
-                output::line("\nDeleted data may still be in:")?;
-                for remnant in &remnants {
-                    output::line(format_args!("- {}", text::printable(&remnant.text)))?;
-                }
+            output::json(&json!({"nodes": nodes, "may_hold_old_data": remnants}))?;
+        } else {
+            output::line(table(&answers))?;
+            output::line("\nDeleted data may still be in:")?;
+            for remnant in &remnants {
+                output::line(format_args!("- {}", text::printable(&remnant.text)))?;
             }
-            let undone = answers.iter().filter(|answer| why_undone(answer).is_some());
-            let undone = text::join(undone.map(|answer| answer.node));
-            if undone.is_empty() && unrepaired.is_none() {
-                return Ok(Exit::Ok);
-            }
-            let undone = if undone.is_empty() { "unrepaired replicas" } else { &undone };
-            Err(CliError::Unknown(format!(
-                "the files of {undone} may still hold deleted values: see the output and `dyn diag`, then repeat"
-            )))
-        })
+        }
+        let undone = answers.iter().filter(|answer| why_undone(answer).is_some());
+        let undone = text::join(undone.map(|answer| answer.node));
+        if undone.is_empty() && unrepaired.is_none() {
+            return Ok(Exit::Ok);
+        }
+        let undone = if undone.is_empty() { "unrepaired replicas" } else { &undone };
+        Err(CliError::Unknown(format!(
+            "the files of {undone} may still hold deleted values: see the output and `dyn diag`, then repeat"
+        )))
     }
 }
 

@@ -8,7 +8,6 @@ use dynkv_client::{ChangeMap, Client, Error, MapContext, Stored, proto::FailureC
 use serde_json::{Value, json};
 
 use crate::commands::map::{Target, acknowledged, acknowledged_json, parse_amount, read_map};
-use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::expiry::{self, MapLifetime};
@@ -84,15 +83,13 @@ pub(crate) struct Delete {
 }
 
 impl Counter {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
-        block_on(async {
-            match self {
-                Counter::Add(add) => add.run().await,
-                Counter::Get(get) => get.run().await,
-                Counter::Reset(reset) => reset.run().await,
-                Counter::Delete(delete) => delete.run().await,
-            }
-        })
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
+        match self {
+            Counter::Add(add) => add.run().await,
+            Counter::Get(get) => get.run().await,
+            Counter::Reset(reset) => reset.run().await,
+            Counter::Delete(delete) => delete.run().await,
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use dynkv_admin::problems::{self, Problem, Severity, Waiting};
 use dynkv_client::ring::{Membership, NodeId};
 use serde_json::json;
 
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::{output, screen, text};
@@ -30,29 +30,27 @@ pub(crate) struct Diag {
 }
 
 impl Diag {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
-        block_on(async {
-            let client = self.connection.client().await?;
-            let report = problems::report(&client).await;
-            let problems = &report.problems;
-            if self.json {
-                output::json(&json!(report))?;
-            } else {
-                let mut merged = by_host(client.view().membership(), problems);
-                if output::is_for_people() {
-                    merge_stalled(&mut merged);
-                }
-                output::line(as_text(client.cluster(), &merged, &report.waiting, screen::width()))?;
-                if output::is_for_people() && !report.shortages.is_empty() {
-                    output::line(format_args!("\n{}", report.shortages.join("\n")))?;
-                }
-                if let Some(movement) = &report.movement {
-                    output::line(format_args!("\n{movement}: see `dyn transfers`"))?;
-                }
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        let report = problems::report(&client).await;
+        let problems = &report.problems;
+        if self.json {
+            output::json(&json!(report))?;
+        } else {
+            let mut merged = by_host(client.view().membership(), problems);
+            if output::is_for_people() {
+                merge_stalled(&mut merged);
             }
-            let is_wrong = problems.iter().any(|problem| problem.severity < Severity::Advice);
-            Ok(if is_wrong { Exit::Problems } else { Exit::Ok })
-        })
+            output::line(as_text(client.cluster(), &merged, &report.waiting, screen::width()))?;
+            if output::is_for_people() && !report.shortages.is_empty() {
+                output::line(format_args!("\n{}", report.shortages.join("\n")))?;
+            }
+            if let Some(movement) = &report.movement {
+                output::line(format_args!("\n{movement}: see `dyn transfers`"))?;
+            }
+        }
+        let is_wrong = problems.iter().any(|problem| problem.severity < Severity::Advice);
+        Ok(if is_wrong { Exit::Problems } else { Exit::Ok })
     }
 }
 

@@ -9,7 +9,7 @@ use dynkv_admin::empty::{Emptying, Progress};
 use dynkv_daemon::signals::Stop;
 use serde_json::json;
 
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::{json, output, text};
@@ -24,7 +24,7 @@ const ANSWER_BYTES_MAX: u64 = 1024;
 /// code is 5. Puts during the command may stay; repeating it deletes them, too. Needs the
 /// certificate of a writer of all buckets.
 #[derive(Debug, Args)]
-pub(super) struct Empty {
+pub(crate) struct Empty {
     /// Delete only keys that begin with this text
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     prefix: Option<String>,
@@ -33,7 +33,7 @@ pub(super) struct Empty {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Deletion {
+pub(crate) struct Deletion {
     /// The bucket
     bucket: String,
     /// The name of the bucket again [default: ask at the terminal]
@@ -50,13 +50,13 @@ pub(super) struct Deletion {
 }
 
 impl Empty {
-    pub(super) fn run(self) -> Result<Exit, CliError> {
-        self.deletion.run(self.prefix.unwrap_or_default(), false)
+    pub(super) async fn run(self) -> Result<Exit, CliError> {
+        self.deletion.run(self.prefix.unwrap_or_default(), false).await
     }
 }
 
 impl Deletion {
-    pub(super) fn run(self, prefix: String, drops: bool) -> Result<Exit, CliError> {
+    pub(super) async fn run(self, prefix: String, drops: bool) -> Result<Exit, CliError> {
         dynkv_client::proto::check_bucket_name(&self.bucket)?;
         let file = self.connection.file()?;
         self.confirm(&prefix, &file.cluster)?;
@@ -64,50 +64,48 @@ impl Deletion {
         (emptying.prefix, emptying.drops) = (prefix.into(), drops);
         emptying.concurrency = self.concurrency.into();
         emptying.timeout = self.connection.timeout().unwrap_or(emptying.timeout);
-        block_on(async {
-            let client = self.connection.client_of(&file).await?;
-            let (mut stop, started) = (Stop::listen()?, Instant::now());
-            let bar = output::progress(0, "{spinner} {pos} keys deleted, {per_sec:0}");
-            bar.tick();
-            let report = |progress: &Progress| bar.set_position(progress.deleted);
-            let ended = tokio::select! {
-                ended = emptying.run(&client, report) => Some(ended),
-                _ = stop.recv() => None,
+        let client = self.connection.client_of(&file).await?;
+        let (mut stop, started) = (Stop::listen()?, Instant::now());
+        let bar = output::progress(0, "{spinner} {pos} keys deleted, {per_sec:0}");
+        bar.tick();
+        let report = |progress: &Progress| bar.set_position(progress.deleted);
+        let ended = tokio::select! {
+            ended = emptying.run(&client, report) => Some(ended),
+            _ = stop.recv() => None,
+        };
+        let deleted = text::count(bar.position(), "key");
+        bar.finish_and_clear();
+        let Some(emptied) = ended.transpose()? else {
+            output::note(format_args!(
+                "dyn: incomplete: interrupted after {deleted}: repeat the command to continue"
+            ));
+            return Ok(Exit::Interrupted);
+        };
+        let took_ms = started.elapsed().as_millis() as u64;
+        if self.json {
+            let head = json!({"bucket": self.bucket, "took_ms": took_ms});
+            output::json(&json::merged(head, json!(emptied)))?;
+        }
+        if let Some(reason) = &emptied.reason {
+            let advice = if emptied.is_overtaken_drop() {
+                ""
+            } else {
+                ": see `dyn diag`, then repeat the command"
             };
-            let deleted = text::count(bar.position(), "key");
-            bar.finish_and_clear();
-            let Some(emptied) = ended.transpose()? else {
-                output::note(format_args!(
-                    "dyn: incomplete: interrupted after {deleted}: repeat the command to continue"
-                ));
-                return Ok(Exit::Interrupted);
-            };
-            let took_ms = started.elapsed().as_millis() as u64;
-            if self.json {
-                let head = json!({"bucket": self.bucket, "took_ms": took_ms});
-                output::json(&json::merged(head, json!(emptied)))?;
-            }
-            if let Some(reason) = &emptied.reason {
-                let advice = if emptied.is_overtaken_drop() {
-                    ""
-                } else {
-                    ": see `dyn diag`, then repeat the command"
-                };
-                return Err(CliError::Unknown(format!(
-                    "incomplete: deleted {deleted} of bucket {}, but {reason}{advice}",
-                    self.bucket
-                )));
-            }
-            if !self.json {
-                let reset = if drops { ", and reset its properties" } else { "" };
-                output::note(format_args!(
-                    "complete: deleted {deleted} of bucket {} in {}{reset}",
-                    self.bucket,
-                    text::duration(took_ms)
-                ));
-            }
-            Ok(Exit::Ok)
-        })
+            return Err(CliError::Unknown(format!(
+                "incomplete: deleted {deleted} of bucket {}, but {reason}{advice}",
+                self.bucket
+            )));
+        }
+        if !self.json {
+            let reset = if drops { ", and reset its properties" } else { "" };
+            output::note(format_args!(
+                "complete: deleted {deleted} of bucket {} in {}{reset}",
+                self.bucket,
+                text::duration(took_ms)
+            ));
+        }
+        Ok(Exit::Ok)
     }
 
     fn confirm(&self, prefix: &str, cluster: &str) -> Result<(), CliError> {

@@ -10,7 +10,7 @@ use dynkv_daemon::reload::LOG_TARGET;
 use dynkv_daemon::signals::{Reload, Stop};
 use serde_json::json;
 
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::environment::with_variable;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -39,51 +39,49 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let Gateway { http, files, json, connection, .. } = self;
         let file = connection.file()?;
         let cluster = file.cluster.clone();
-        block_on(async {
-            let (mut stop, mut reload) = (Stop::listen()?, Reload::listen()?);
-            let paths = || files.paths().chain([connection.path()]).collect();
+        let (mut stop, mut reload) = (Stop::listen()?, Reload::listen()?);
+        let paths = || files.paths().chain([connection.path()]).collect();
+        reload.watch(paths());
+        let listen = Listen::Https(http, files.clone());
+        let mut http = Http::start(listen, Upstream::File(file), vec![]).await?;
+        let mut event = json!({"event": "listening", "http": http.address});
+        let mut urls = format!("https://{}", http.address);
+        if let Some(redis) = http.redis {
+            event["redis"] = json!(redis);
+            urls += &format!(" and rediss://{redis}");
+        }
+        // A closed stdout does not stop the gateway.
+        let _ = match json {
+            true => output::json(&event),
+            false => {
+                output::line(format_args!("the gateway of cluster {cluster} answers at {urls}"))
+            }
+        };
+        loop {
+            tokio::select! {
+                signal = stop.recv() => {
+                    output::note(format_args!("stopping on {signal}..."));
+                    http.stop().await;
+                    return Ok(Exit::Ok);
+                }
+                () = reload.recv() => {}
+                () = http.ended() => return Err(CliError::Refused(
+                    "the HTTP gateway has stopped unexpectedly: see the log above".into(),
+                )),
+            }
             reload.watch(paths());
-            let listen = Listen::Https(http, files.clone());
-            let mut http = Http::start(listen, Upstream::File(file), vec![]).await?;
-            let mut event = json!({"event": "listening", "http": http.address});
-            let mut urls = format!("https://{}", http.address);
-            if let Some(redis) = http.redis {
-                event["redis"] = json!(redis);
-                urls += &format!(" and rediss://{redis}");
-            }
-            // A closed stdout does not stop the gateway.
-            let _ = match json {
-                true => output::json(&event),
-                false => {
-                    output::line(format_args!("the gateway of cluster {cluster} answers at {urls}"))
-                }
-            };
-            loop {
-                tokio::select! {
-                    signal = stop.recv() => {
-                        output::note(format_args!("stopping on {signal}..."));
-                        http.stop().await;
-                        return Ok(Exit::Ok);
-                    }
-                    () = reload.recv() => {}
-                    () = http.ended() => return Err(CliError::Refused(
-                        "the HTTP gateway has stopped unexpectedly: see the log above".into(),
-                    )),
-                }
-                reload.watch(paths());
-                let renew = |file| Ok(http.reload(&files, &Upstream::File(file))?);
-                match connection.file().and_then(renew) {
-                    Ok(()) => tracing::info!(target: LOG_TARGET, "the files were read again"),
-                    Err(error) => {
-                        tracing::error!(target: LOG_TARGET,
+            let renew = |file| Ok(http.reload(&files, &Upstream::File(file))?);
+            match connection.file().and_then(renew) {
+                Ok(()) => tracing::info!(target: LOG_TARGET, "the files were read again"),
+                Err(error) => {
+                    tracing::error!(target: LOG_TARGET,
                             "the old certificates stay in use: {error}");
-                    }
                 }
             }
-        })
+        }
     }
 }

@@ -11,7 +11,6 @@ use dynkv_client::{Client, List};
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::DataConnection;
@@ -69,7 +68,7 @@ pub(crate) struct Ls {
 }
 
 impl Ls {
-    pub(crate) fn run(mut self) -> Result<Exit, CliError> {
+    pub(crate) async fn run(mut self) -> Result<Exit, CliError> {
         if let Some(bucket) = &self.bare {
             self.bucket.clone_from(bucket);
         } else {
@@ -77,75 +76,73 @@ impl Ls {
         }
         let is_raw = !self.json && !self.key_hex && !io::stdout().is_terminal();
         check_bucket_name(&self.bucket)?;
-        block_on(async {
-            let client = self.connection.client().await?;
-            let mut list = self.select(client.list(&self.bucket))?;
-            let (limit, mut is_whole, mut last) = (self.limit.unwrap_or(u64::MAX), true, None);
-            let (mut pages, mut keys, mut failed) = (0u64, 0u64, 0u64);
-            let (mut first_error, mut left_out) = (None, 0);
-            while keys < limit
-                && let Some(page) = list.next().await
-            {
-                match page {
-                    Ok(mut page) => {
-                        page.keys.truncate(usize::try_from(limit - keys).unwrap_or(usize::MAX));
-                        is_whole &= page.complete;
-                        pages += 1;
-                        keys += page.keys.len() as u64;
-                        // One write for a whole page: one for each key would take most of the time.
-                        let mut lines = Vec::new();
-                        for key in &page.keys {
-                            if is_raw && self.breaks_line(key) {
-                                left_out += 1;
-                            } else {
-                                lines.extend(self.line(key, is_raw));
-                            }
+        let client = self.connection.client().await?;
+        let mut list = self.select(client.list(&self.bucket))?;
+        let (limit, mut is_whole, mut last) = (self.limit.unwrap_or(u64::MAX), true, None);
+        let (mut pages, mut keys, mut failed) = (0u64, 0u64, 0u64);
+        let (mut first_error, mut left_out) = (None, 0);
+        while keys < limit
+            && let Some(page) = list.next().await
+        {
+            match page {
+                Ok(mut page) => {
+                    page.keys.truncate(usize::try_from(limit - keys).unwrap_or(usize::MAX));
+                    is_whole &= page.complete;
+                    pages += 1;
+                    keys += page.keys.len() as u64;
+                    // One write for a whole page: one for each key would take most of the time.
+                    let mut lines = Vec::new();
+                    for key in &page.keys {
+                        if is_raw && self.breaks_line(key) {
+                            left_out += 1;
+                        } else {
+                            lines.extend(self.line(key, is_raw));
                         }
-                        output::data(&lines)?;
-                        last = page.keys.pop().or(last);
                     }
-                    Err(error) => {
-                        failed += 1;
-                        first_error.get_or_insert(error);
-                    }
+                    output::data(&lines)?;
+                    last = page.keys.pop().or(last);
+                }
+                Err(error) => {
+                    failed += 1;
+                    first_error.get_or_insert(error);
                 }
             }
-            let what = format!("ls {}", self.bucket);
-            match first_error {
-                None if left_out > 0 => Err(CliError::Unknown(format!(
-                    "{what}: incomplete, without {} that would look like several: add {}",
-                    text::count(left_out, "key"),
-                    if self.null { "--key-hex" } else { "-0 or --key-hex" }
-                ))),
-                None if is_whole && keys == limit => {
-                    let count = text::count(keys, "key");
-                    let after = self.after_option(&last.unwrap_or_default());
-                    output::note(format_args!("complete up to {count}; continue with {after}"));
-                    Ok(Exit::Ok)
-                }
-                None if list.is_complete() => {
-                    if keys == 0 && self.may_mean_another_bucket() {
-                        self.name_other_buckets(&client).await;
-                    }
-                    output::note(format_args!("complete: {}", text::count(keys, "key")));
-                    Ok(Exit::Ok)
-                }
-                None => Err(CliError::Unknown(format!(
-                    "{what}: incomplete, with {}: too few replicas answered in some partitions; see `dyn diag`, then repeat",
-                    text::count(keys, "key")
-                ))),
-                Some(source) if pages == 0 => Err(CliError::Request { what, source }),
-                Some(source) if self.is_ordered() => Err(CliError::Unknown(format!(
-                    "{what}: ended early, after {}: {source}",
-                    text::count(keys, "key")
-                ))),
-                Some(source) => Err(CliError::Unknown(format!(
-                    "{what}: incomplete, with {}: {} failed, the first one with: {source}",
-                    text::count(keys, "key"),
-                    text::count(failed, "partition")
-                ))),
+        }
+        let what = format!("ls {}", self.bucket);
+        match first_error {
+            None if left_out > 0 => Err(CliError::Unknown(format!(
+                "{what}: incomplete, without {} that would look like several: add {}",
+                text::count(left_out, "key"),
+                if self.null { "--key-hex" } else { "-0 or --key-hex" }
+            ))),
+            None if is_whole && keys == limit => {
+                let count = text::count(keys, "key");
+                let after = self.after_option(&last.unwrap_or_default());
+                output::note(format_args!("complete up to {count}; continue with {after}"));
+                Ok(Exit::Ok)
             }
-        })
+            None if list.is_complete() => {
+                if keys == 0 && self.may_mean_another_bucket() {
+                    self.name_other_buckets(&client).await;
+                }
+                output::note(format_args!("complete: {}", text::count(keys, "key")));
+                Ok(Exit::Ok)
+            }
+            None => Err(CliError::Unknown(format!(
+                "{what}: incomplete, with {}: too few replicas answered in some partitions; see `dyn diag`, then repeat",
+                text::count(keys, "key")
+            ))),
+            Some(source) if pages == 0 => Err(CliError::Request { what, source }),
+            Some(source) if self.is_ordered() => Err(CliError::Unknown(format!(
+                "{what}: ended early, after {}: {source}",
+                text::count(keys, "key")
+            ))),
+            Some(source) => Err(CliError::Unknown(format!(
+                "{what}: incomplete, with {}: {} failed, the first one with: {source}",
+                text::count(keys, "key"),
+                text::count(failed, "partition")
+            ))),
+        }
     }
 
     /// Takes the prefix out of `BUCKET/PREFIX`, and the bucket out of `--after`.

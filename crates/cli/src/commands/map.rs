@@ -7,7 +7,6 @@ use dynkv_client::proto::ChangeId;
 use dynkv_client::{ChangeMap, Error, Fetched, MapContext, Stored};
 use serde_json::{Value, json};
 
-use crate::connection::block_on;
 use crate::context::ContextArgument;
 use crate::error::CliError;
 use crate::exit::Exit;
@@ -130,36 +129,36 @@ impl Map {
         }
     }
 
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
         match self {
-            Map::Get(get) => get.run(),
+            Map::Get(get) => get.run().await,
             Map::Add { change, members } => {
-                change.run(|map, _| Ok(members.into_iter().fold(map, ChangeMap::insert)))
+                change.run(|map, _| Ok(members.into_iter().fold(map, ChangeMap::insert))).await
             }
             Map::Assign { change, field, value } => {
                 let source = value.open()?;
-                change
-                    .run(|map, (bucket, limit)| Ok(map.assign(field, source.read(bucket, limit)?)))
+                let assign = |map: ChangeMap, (bucket, limit): (&str, u64)| {
+                    Ok(map.assign(field, source.read(bucket, limit)?))
+                };
+                change.run(assign).await
             }
             Map::Increment { change, field, amount } => {
-                change.run(|map, _| Ok(map.increment(field, amount)))
+                change.run(|map, _| Ok(map.increment(field, amount))).await
             }
             Map::Remove { change, fields } => {
-                change.run(|map, _| Ok(fields.into_iter().fold(map, ChangeMap::remove)))
+                change.run(|map, _| Ok(fields.into_iter().fold(map, ChangeMap::remove))).await
             }
-            Map::Clear { change } => change.run(|map, _| Ok(map.clear())),
+            Map::Clear { change } => change.run(|map, _| Ok(map.clear())).await,
         }
     }
 }
 
 impl Get {
-    fn run(self) -> Result<Exit, CliError> {
+    async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
-        let (fetched, map) = block_on(async {
-            let client = self.target.connection.client().await?;
-            let get = client.get(&address.bucket, address.key.clone());
-            read_map(get, &address, self.quorum, "map get").await
-        })?;
+        let client = self.target.connection.client().await?;
+        let get = client.get(&address.bucket, address.key.clone());
+        let (fetched, map) = read_map(get, &address, self.quorum, "map get").await?;
         if self.target.json {
             let more =
                 json!({"fields": json::fields(&map.fields), "context": map.context.to_string()});
@@ -183,23 +182,21 @@ impl Get {
 
 impl Change {
     /// `edit` also gets the bucket, and its limit for values.
-    fn run(
+    async fn run(
         self,
         edit: impl FnOnce(ChangeMap, (&str, u64)) -> Result<ChangeMap, CliError>,
     ) -> Result<Exit, CliError> {
         let address = self.target.address()?;
         let context: Option<MapContext> = self.context.read()?;
-        let stored = block_on(async {
-            let client = self.target.connection.client().await?;
-            let limit = client.view().buckets().get(&address.bucket).value_bytes_max;
-            let change = client.change(&address.bucket, address.key.clone());
-            let change = edit(change, (&address.bucket, limit.into()))?;
-            let change = context.iter().fold(change, ChangeMap::context);
-            let change = self.retry_of.into_iter().fold(change, ChangeMap::retry_of);
-            let change = self.read_quorum.set(change, ChangeMap::r, ChangeMap::pr);
-            let change = with_quorum!(self.lifetime.apply(change), self.quorum);
-            change.await.map_err(|error| failure(&address, error))
-        })?;
+        let client = self.target.connection.client().await?;
+        let limit = client.view().buckets().get(&address.bucket).value_bytes_max;
+        let change = client.change(&address.bucket, address.key.clone());
+        let change = edit(change, (&address.bucket, limit.into()))?;
+        let change = context.iter().fold(change, ChangeMap::context);
+        let change = self.retry_of.into_iter().fold(change, ChangeMap::retry_of);
+        let change = self.read_quorum.set(change, ChangeMap::r, ChangeMap::pr);
+        let change = with_quorum!(self.lifetime.apply(change), self.quorum);
+        let stored = change.await.map_err(|error| failure(&address, error))?;
         if self.target.json {
             let more = json!({"id": stored.put_id.to_string(), "quantities": stored.quantities});
             let more = json::merged(more, acknowledged_json(&stored));

@@ -6,7 +6,7 @@ use clap::Args;
 use dynkv_client::ring::NodeId;
 use serde_json::{Map, Value};
 
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::HostOption;
@@ -28,37 +28,34 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
-        block_on(async {
-            let client = self.connection.client().await?;
-            let nodes = self.host.or_node(&client.view(), self.node)?;
-            let mut texts = Map::new();
-            let mut first_error = None;
-            for node in nodes {
-                match client.metrics(node).await {
-                    Ok(text) if self.json => {
-                        texts.insert(node.to_string(), text.into());
-                    }
-                    // OpenMetrics has no such escapes, so programs get the labels as they are.
-                    Ok(text) if io::stdout().is_terminal() => {
-                        text.lines().map(printable).try_for_each(output::line)?;
-                    }
-                    Ok(text) => output::data(text.as_bytes())?,
-                    Err(source) => {
-                        let error =
-                            CliError::Request { what: format!("metrics of {node}"), source };
-                        // The first error becomes the result of the command.
-                        match &first_error {
-                            None => first_error = Some(error),
-                            Some(_) => output::error(&error),
-                        }
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        let nodes = self.host.or_node(&client.view(), self.node)?;
+        let mut texts = Map::new();
+        let mut first_error = None;
+        for node in nodes {
+            match client.metrics(node).await {
+                Ok(text) if self.json => {
+                    texts.insert(node.to_string(), text.into());
+                }
+                // OpenMetrics has no such escapes, so programs get the labels as they are.
+                Ok(text) if io::stdout().is_terminal() => {
+                    text.lines().map(printable).try_for_each(output::line)?;
+                }
+                Ok(text) => output::data(text.as_bytes())?,
+                Err(source) => {
+                    let error = CliError::of(format!("metrics of {node}"))(source);
+                    // The first error becomes the result of the command.
+                    match &first_error {
+                        None => first_error = Some(error),
+                        Some(_) => output::error(&error),
                     }
                 }
             }
-            if self.json {
-                output::line(printable_json(&Value::from(texts).to_string()))?;
-            }
-            first_error.map_or(Ok(Exit::Ok), Err)
-        })
+        }
+        if self.json {
+            output::line(printable_json(&Value::from(texts).to_string()))?;
+        }
+        first_error.map_or(Ok(Exit::Ok), Err)
     }
 }

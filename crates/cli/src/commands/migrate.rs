@@ -17,7 +17,7 @@ use crate::output;
 /// cannot be undone: a version that lacks one of the features does not serve the data any more. If
 /// it is interrupted, run it again.
 #[derive(Debug, Args)]
-pub(super) struct Migrate {
+pub(crate) struct Migrate {
     /// The folder with the data of the host's nodes, as for `dyn node start`
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,

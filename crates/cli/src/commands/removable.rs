@@ -31,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// A yes is about the data. It comes with a warning if requests will fail without the host.
 #[derive(Debug, Args)]
-pub(super) struct Removable {
+pub(crate) struct Removable {
     /// The host or the node. All nodes of a host, and all that are named, count as gone at once
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<NodeId>,

@@ -32,7 +32,7 @@ use crate::{files, issued, output};
 /// for a node that has never been a member.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("what").required(true)))]
-pub(super) struct Revoke {
+pub(crate) struct Revoke {
     /// A client: all certificates and tokens that were issued for this name so far
     #[arg(group = "what")]
     name: Option<String>,

@@ -6,7 +6,6 @@ use dynkv_client::proto::Lifetime;
 use serde_json::json;
 
 use crate::commands::map::Target;
-use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::quorum::ReadQuorum;
@@ -33,14 +32,12 @@ pub(crate) struct Touch {
 }
 
 impl Touch {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
         let address = self.target.address()?;
-        let fetched = block_on(async {
-            let client = self.target.connection.client().await?;
-            let get = self.quorum.apply(client.get(&address.bucket, address.key.clone()));
-            let touch = get.touch(self.ttl.unwrap_or_default()).for_write(self.w);
-            touch.await.map_err(failure(format!("touch {address}")))
-        })?;
+        let client = self.target.connection.client().await?;
+        let get = self.quorum.apply(client.get(&address.bucket, address.key.clone()));
+        let touch = get.touch(self.ttl.unwrap_or_default()).for_write(self.w);
+        let fetched = touch.await.map_err(failure(format!("touch {address}")))?;
         if self.target.json {
             let found = json!({
                 "exists": !fetched.is_absent(),

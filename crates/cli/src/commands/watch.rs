@@ -12,7 +12,7 @@ use dynkv_daemon::signals::Stop;
 use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::files::{self, Access};
@@ -65,43 +65,41 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    pub(crate) fn run(mut self) -> Result<Exit, CliError> {
+    pub(crate) async fn run(mut self) -> Result<Exit, CliError> {
         if let Some(bucket) = &self.bare {
             self.bucket.clone_from(bucket);
         }
         check_bucket_name(&self.bucket)?;
         let mut saved = self.first_cursor()?;
-        block_on(async {
-            let client = self.connection.client().await?;
-            let mut watch = client.watch(&self.bucket).prefix(self.prefix.clone());
-            if let Some(cursor) = saved.clone() {
-                watch = watch.cursor(cursor);
-            }
-            if self.skip_existing {
-                watch = watch.skip_existing();
-            }
-            let (mut stop, mut left) = (Stop::listen()?, self.count.unwrap_or(u64::MAX));
-            let mut save = interval(SAVE_PERIOD);
-            save.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            while left > 0 {
-                let event = tokio::select! {
-                    biased;
-                    _ = stop.recv() => break,
-                    _ = save.tick(), if self.cursor_file.is_some() => {
-                        self.save(watch.position(), &mut saved)?;
-                        continue;
-                    }
-                    event = watch.next() => event,
-                };
-                let event = event.map_err(CliError::of(format!("watch {}", self.bucket)))?;
-                left -= u64::from(matches!(event, WatchEvent::Change { .. }));
-                if event == WatchEvent::Reset {
+        let client = self.connection.client().await?;
+        let mut watch = client.watch(&self.bucket).prefix(self.prefix.clone());
+        if let Some(cursor) = saved.clone() {
+            watch = watch.cursor(cursor);
+        }
+        if self.skip_existing {
+            watch = watch.skip_existing();
+        }
+        let (mut stop, mut left) = (Stop::listen()?, self.count.unwrap_or(u64::MAX));
+        let mut save = interval(SAVE_PERIOD);
+        save.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while left > 0 {
+            let event = tokio::select! {
+                biased;
+                _ = stop.recv() => break,
+                _ = save.tick(), if self.cursor_file.is_some() => {
                     self.save(watch.position(), &mut saved)?;
+                    continue;
                 }
-                self.print(event, watch.position())?;
+                event = watch.next() => event,
+            };
+            let event = event.map_err(CliError::of(format!("watch {}", self.bucket)))?;
+            left -= u64::from(matches!(event, WatchEvent::Change { .. }));
+            if event == WatchEvent::Reset {
+                self.save(watch.position(), &mut saved)?;
             }
-            self.save(watch.position(), &mut saved).map(|()| Exit::Ok)
-        })
+            self.print(event, watch.position())?;
+        }
+        self.save(watch.position(), &mut saved).map(|()| Exit::Ok)
     }
 
     fn first_cursor(&self) -> Result<Option<Cursor>, CliError> {

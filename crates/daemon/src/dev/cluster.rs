@@ -135,7 +135,7 @@ impl DevCluster {
     }
 
     /// Does what the user wants. Returns when it is done; other nodes may notice it later.
-    pub(crate) async fn act(&self, action: Action) -> Result<State, DaemonError> {
+    async fn act(&self, action: Action) -> Result<State, DaemonError> {
         self.nodes.lock().await.act(action).await?;
         Ok(self.state())
     }

@@ -171,11 +171,8 @@ impl Folder {
 
     /// The addresses of the last run, in the order of the nodes. Fewer if not all are known.
     pub(crate) fn last_addresses(&self) -> Vec<SocketAddr> {
-        let file = ClusterFile::load(self.cluster_file_path());
-        file.map_or_else(
-            |_| Vec::new(),
-            |file| file.seeds.iter().map_while(|seed| seed.parse().ok()).collect(),
-        )
+        let seeds = ClusterFile::load(self.cluster_file_path()).map(|file| file.seeds);
+        seeds.unwrap_or_default().iter().map_while(|seed| seed.parse().ok()).collect()
     }
 
     /// The certificate authority, created at the first run. It is never renewed: peers do not check

@@ -51,8 +51,7 @@ impl AcceptLoss {
         others.retain(|node| !self.nodes.contains(node));
         stranded.retain(|node| !self.nodes.contains(node));
         awaited.retain(|disk| self.nodes.contains(&disk.node));
-        let failed = |source| CliError::Request { what: "cluster accept-loss".into(), source };
-        client.accept_loss(awaited).await.map_err(failed)?;
+        client.accept_loss(awaited).await.map_err(CliError::of("cluster accept-loss"))?;
         wait_until_known(&client, output::note).await;
         output::line(match others.is_empty() {
             _ if !is_awaited => format!("the loss is accepted; `dyn diag` now warns of stranded writes on {}", names(&stranded)),
@@ -64,6 +63,5 @@ impl AcceptLoss {
 }
 
 fn names(nodes: &BTreeSet<NodeId>) -> String {
-    let names: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
-    if names.is_empty() { "no node".into() } else { names.join(", ") }
+    if nodes.is_empty() { "no node".into() } else { crate::text::join(nodes) }
 }

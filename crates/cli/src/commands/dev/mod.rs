@@ -80,7 +80,7 @@ impl Dev {
 
     pub(crate) fn run(mut self) -> Result<Exit, CliError> {
         if let Some(play) = self.play.take() {
-            return play.run(&self.dir.unwrap_or_else(used_dir), self.json);
+            return block_on(play.run(&self.dir.unwrap_or_else(used_dir), self.json));
         }
         let begun = Instant::now();
         let dir = match &self.dir {

@@ -11,7 +11,6 @@ use serde_json::json;
 
 use super::remote::Remote;
 use super::rest::{Rest, wait_for};
-use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::{output, text};
@@ -29,38 +28,36 @@ pub(super) enum Play {
 
 impl Play {
     /// Acts on the cluster that runs in `dir`.
-    pub(super) fn run(self, dir: &Path, json: bool) -> Result<Exit, CliError> {
-        block_on(async {
-            let (remote, before) = Remote::find(dir).await?;
-            let Play::Act(action) = self else {
-                if json {
-                    output::json(&json!(before))?;
-                } else {
-                    output::line(describe(&before))?;
-                }
-                return Ok(Exit::Ok);
-            };
-            let state = remote.act(&action).await?;
+    pub(super) async fn run(self, dir: &Path, json: bool) -> Result<Exit, CliError> {
+        let (remote, before) = Remote::find(dir).await?;
+        let Play::Act(action) = self else {
             if json {
-                output::json(&json!(state))?;
-                return Ok(Exit::Ok);
+                output::json(&json!(before))?;
+            } else {
+                output::line(describe(&before))?;
             }
-            let Effect { done, rest } = effect(&action, &before, &state);
-            output::line(done)?;
-            if let Some((rest, text, next)) = rest
-                && state.running().next().is_some()
-            {
-                let file = ClusterFile::load(dir.join("cluster.toml"));
-                let client = Client::connect(&file?).await?;
-                output::line(match wait_for(&client, &state, &rest).await {
-                    Ok(took) => {
-                        format!("{text} after {}: {next}", text::duration(took.as_millis() as u64))
-                    }
-                    Err(reason) => format!("{reason}: {}", advice(&state)),
-                })?;
-            }
-            Ok(Exit::Ok)
-        })
+            return Ok(Exit::Ok);
+        };
+        let state = remote.act(&action).await?;
+        if json {
+            output::json(&json!(state))?;
+            return Ok(Exit::Ok);
+        }
+        let Effect { done, rest } = effect(&action, &before, &state);
+        output::line(done)?;
+        if let Some((rest, text, next)) = rest
+            && state.running().next().is_some()
+        {
+            let file = ClusterFile::load(dir.join("cluster.toml"));
+            let client = Client::connect(&file?).await?;
+            output::line(match wait_for(&client, &state, &rest).await {
+                Ok(took) => {
+                    format!("{text} after {}: {next}", text::duration(took.as_millis() as u64))
+                }
+                Err(reason) => format!("{reason}: {}", advice(&state)),
+            })?;
+        }
+        Ok(Exit::Ok)
     }
 }
 

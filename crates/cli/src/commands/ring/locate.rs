@@ -9,7 +9,7 @@ use dynkv_client::ClusterView;
 use serde_json::json;
 
 use super::versions::Versions;
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::{output, text};
@@ -20,7 +20,7 @@ use crate::{output, text};
 /// others. This is not a read: nothing is merged or repaired. The exit code is 5 if a node did not
 /// answer.
 #[derive(Debug, Args)]
-pub(super) struct Locate {
+pub(crate) struct Locate {
     /// BUCKET/KEY, separated by the first slash; without a slash the bucket is `default`
     key: String,
     /// The key is written in hexadecimal
@@ -37,30 +37,26 @@ pub(super) struct Locate {
 }
 
 impl Locate {
-    pub(super) fn run(self) -> Result<Exit, CliError> {
+    pub(super) async fn run(self) -> Result<Exit, CliError> {
         let address = Address::parse(&self.key, self.key_hex)?;
-        block_on(async {
-            let client = self.connection.client().await?;
-            let place = report(&client, &address.bucket, &address.key, self.versions).await?;
-            let versions = place.nodes.as_deref().map(Versions::new);
-            if self.json {
-                output::json(&json!(place))?;
-            } else {
-                let Place { position, partition, .. } = &place;
-                output::line(format_args!(
-                    "{address}: position {position}, partition {partition}"
-                ))?;
-                match &versions {
-                    Some(versions) => {
-                        output::line(versions.as_table())?;
-                        output::line(versions.summary())?;
-                    }
-                    None => output::line(as_table(&client.view(), &place))?,
+        let client = self.connection.client().await?;
+        let place = report(&client, &address.bucket, &address.key, self.versions).await?;
+        let versions = place.nodes.as_deref().map(Versions::new);
+        if self.json {
+            output::json(&json!(place))?;
+        } else {
+            let Place { position, partition, .. } = &place;
+            output::line(format_args!("{address}: position {position}, partition {partition}"))?;
+            match &versions {
+                Some(versions) => {
+                    output::line(versions.as_table())?;
+                    output::line(versions.summary())?;
                 }
-                moving(&place).into_iter().try_for_each(output::line)?;
+                None => output::line(as_table(&client.view(), &place))?,
             }
-            versions.and_then(|versions| versions.problem()).map_or(Ok(Exit::Ok), Err)
-        })
+            moving(&place).into_iter().try_for_each(output::line)?;
+        }
+        versions.and_then(|versions| versions.problem()).map_or(Ok(Exit::Ok), Err)
     }
 }
 

@@ -68,7 +68,7 @@ impl Ring {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         match self {
             Ring::Show(show) => block_on(show.run()),
-            Ring::Locate(locate) => locate.run(),
+            Ring::Locate(locate) => block_on(locate.run()),
         }
     }
 }

@@ -6,7 +6,7 @@ use dynkv_client::proto::{Outcome, is_store_name};
 use dynkv_client::ring::NodeId;
 use serde_json::json;
 
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{NodeAnswer, selected_host, unanswered};
@@ -36,13 +36,11 @@ pub(crate) struct Delete {
 }
 
 impl Delete {
-    pub(super) fn run(self) -> Result<Exit, CliError> {
+    pub(super) async fn run(self) -> Result<Exit, CliError> {
         let name = &self.name;
-        let report = block_on(async {
-            let client = self.connection.client().await?;
-            let nodes = selected_host(&client.view(), self.node)?;
-            Ok(delete(&client, &nodes, name, self.force).await?)
-        })?;
+        let client = self.connection.client().await?;
+        let nodes = selected_host(&client.view(), self.node)?;
+        let report = delete(&client, &nodes, name, self.force).await?;
         let answers = report.nodes.iter().filter_map(NodeAnswer::answered);
         let deleted: Vec<_> = answers.filter(|(_, answer)| answer.deleted).collect();
         if self.json {

@@ -6,7 +6,7 @@ use dynkv_client::ring::NodeId;
 use serde_json::json;
 
 use super::show::{snapshot_row, snapshot_table};
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::selected_host;
@@ -26,12 +26,10 @@ pub(crate) struct List {
 }
 
 impl List {
-    pub(super) fn run(self) -> Result<Exit, CliError> {
-        let report = block_on(async {
-            let client = self.connection.client().await?;
-            let nodes = selected_host(&client.view(), self.node)?;
-            Ok(report(&client, &nodes).await.check_allowed()?)
-        })?;
+    pub(super) async fn run(self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        let nodes = selected_host(&client.view(), self.node)?;
+        let report = report(&client, &nodes).await.check_allowed()?;
         if self.json {
             output::json(&json!(report))?;
         } else {

@@ -11,6 +11,7 @@ mod verify;
 
 use clap::Subcommand;
 
+use crate::connection::block_on;
 use crate::error::CliError;
 use crate::exit::Exit;
 
@@ -34,10 +35,10 @@ impl Snapshot {
         match self {
             Snapshot::Backup(backup) => backup.run(),
             Snapshot::Create(create) => create.run(),
-            Snapshot::List(list) => list.run(),
+            Snapshot::List(list) => block_on(list.run()),
             Snapshot::Fetch(fetch) => fetch.run(),
             Snapshot::Verify(verify) => verify.run(),
-            Snapshot::Delete(delete) => delete.run(),
+            Snapshot::Delete(delete) => block_on(delete.run()),
             Snapshot::Restore(restore) => restore.run(),
         }
     }

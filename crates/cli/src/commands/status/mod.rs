@@ -16,7 +16,7 @@ use dynkv_client::ring::NodeId;
 use dynkv_client::{Client, Error};
 use serde_json::json;
 
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{
@@ -65,12 +65,10 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
-        block_on(async {
-            let client = self.connection.client().await?;
-            note_left_out(&client.view(), self.from);
-            self.watch.print(async || self.page(&client).await).await
-        })
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        note_left_out(&client.view(), self.from);
+        self.watch.print(async || self.page(&client).await).await
     }
 
     async fn page(&self, client: &Client) -> Result<String, CliError> {

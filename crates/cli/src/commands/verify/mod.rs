@@ -7,7 +7,7 @@ use dynkv_client::ring::NodeId;
 use dynkv_daemon::signals::Stop;
 
 use self::watch::Watch;
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::{NodeAnswer, answer_time, ask_each, check_refused, selected_host};
@@ -37,54 +37,52 @@ pub(crate) struct Verify {
 }
 
 impl Verify {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
-        block_on(async {
-            let client = self.connection.client().await?;
-            let nodes = selected_host(&client.view(), self.node)?;
-            let mut stop = Stop::listen()?;
-            let limit = answer_time(&client);
-            let started = ask_each(&client, &nodes, |node| {
-                let verify = client.verify(node).timeout(limit);
-                match self.rate {
-                    Some(rate) => verify.rate(rate),
-                    None => verify,
-                }
-            });
-            let started = check_refused("verify", started.await)?;
-            let joined = started
-                .iter()
-                .filter_map(NodeAnswer::answered)
-                .filter(|(_, reply)| !reply.started)
-                .map(|(node, _)| node);
-            let joined = text::join(joined);
-            if !joined.is_empty() {
-                output::note(format_args!(
-                    "a verification was running already at {joined}: this command shows its progress"
-                ));
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        let nodes = selected_host(&client.view(), self.node)?;
+        let mut stop = Stop::listen()?;
+        let limit = answer_time(&client);
+        let started = ask_each(&client, &nodes, |node| {
+            let verify = client.verify(node).timeout(limit);
+            match self.rate {
+                Some(rate) => verify.rate(rate),
+                None => verify,
             }
-            let mut watch = Watch::new(started);
-            let interrupted = tokio::select! {
-                signal = stop.recv() => Some(signal),
-                () = watch.follow(&client) => None,
-            };
-            if interrupted.is_some() {
-                watch.stop(&client, limit).await;
+        });
+        let started = check_refused("verify", started.await)?;
+        let joined = started
+            .iter()
+            .filter_map(NodeAnswer::answered)
+            .filter(|(_, reply)| !reply.started)
+            .map(|(node, _)| node);
+        let joined = text::join(joined);
+        if !joined.is_empty() {
+            output::note(format_args!(
+                "a verification was running already at {joined}: this command shows its progress"
+            ));
+        }
+        let mut watch = Watch::new(started);
+        let interrupted = tokio::select! {
+            signal = stop.recv() => Some(signal),
+            () = watch.follow(&client) => None,
+        };
+        if interrupted.is_some() {
+            watch.stop(&client, limit).await;
+        }
+        if self.json {
+            output::json(&watch.as_json())?;
+        } else {
+            output::line(watch.as_table())?;
+        }
+        match interrupted {
+            Some("Ctrl-C") => {
+                output::note("the verification was stopped on the nodes as well");
+                Ok(Exit::Interrupted)
             }
-            if self.json {
-                output::json(&watch.as_json())?;
-            } else {
-                output::line(watch.as_table())?;
+            Some(signal) => {
+                Err(CliError::Refused(format!("stopped by {signal}, on the nodes as well")))
             }
-            match interrupted {
-                Some("Ctrl-C") => {
-                    output::note("the verification was stopped on the nodes as well");
-                    Ok(Exit::Interrupted)
-                }
-                Some(signal) => {
-                    Err(CliError::Refused(format!("stopped by {signal}, on the nodes as well")))
-                }
-                None => watch.problem().map_or(Ok(Exit::Ok), Err),
-            }
-        })
+            None => watch.problem().map_or(Ok(Exit::Ok), Err),
+        }
     }
 }

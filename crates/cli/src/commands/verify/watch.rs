@@ -52,6 +52,10 @@ impl Watch {
             .filter_map(|(node, run)| Some((node, run.as_ref()?)))
     }
 
+    fn sum(&self, of: fn(&VerifyRun) -> u64) -> u64 {
+        self.runs().map(|(_, run)| of(run)).fold(0, u64::saturating_add)
+    }
+
     /// Waits until no run is active. Shows the progress as a bar, or as a line from time to time.
     pub(super) async fn follow(&mut self, client: &Client) {
         let bar = output::progress(0, "{bar:30} {percent} % {msg}, {eta} left");
@@ -59,8 +63,8 @@ impl Watch {
         let nodes: Vec<NodeId> = self.numbers.iter().map(|(node, _)| *node).collect();
         let (mut unanswered_polls, mut line_at) = (0, Instant::now() + LINE_INTERVAL);
         loop {
-            bar.set_length(self.runs().map(|(_, run)| run.steps_all).sum());
-            bar.set_position(self.runs().map(|(_, run)| run.steps).sum());
+            bar.set_length(self.sum(|run| run.steps_all));
+            bar.set_position(self.sum(|run| run.steps));
             bar.set_message(self.message());
             if Instant::now() >= line_at && !io::stderr().is_terminal() {
                 output::note(self.message());
@@ -101,16 +105,13 @@ impl Watch {
     }
 
     fn message(&self) -> String {
-        let sum = |of: fn(&VerifyRun) -> u64| {
-            self.runs().map(|(_, run)| of(run)).fold(0, u64::saturating_add)
-        };
         let repairing = self.runs().all(|(_, run)| run.phase == VerifyPhase::Healing);
         let mut text = format!(
             "{}, {}",
-            text::count(sum(|run| run.records), "record"),
-            text::bytes(sum(|run| run.bytes))
+            text::count(self.sum(|run| run.records), "record"),
+            text::bytes(self.sum(|run| run.bytes))
         );
-        match sum(|run| run.damaged) {
+        match self.sum(|run| run.damaged) {
             0 => {}
             damaged => text += &format!(", {damaged} damaged"),
         }
@@ -204,17 +205,14 @@ impl Watch {
         let node = |row: &NodeAnswer<Option<VerifyRun>>| {
             row.with(|run| json!({"run": run.as_ref().map(run_json)}))
         };
-        let sum = |of: fn(&VerifyRun) -> u64| {
-            self.runs().map(|(_, run)| of(run)).fold(0, u64::saturating_add)
-        };
         json!({
-            "records": sum(|run| run.records),
-            "hints": sum(|run| run.hints),
-            "bytes": sum(|run| run.bytes),
-            "damaged": sum(|run| run.damaged),
-            "repaired": sum(|run| run.healed),
-            "hints_damaged": sum(|run| run.hints_damaged),
-            "index_errors": sum(|run| run.drifts),
+            "records": self.sum(|run| run.records),
+            "hints": self.sum(|run| run.hints),
+            "bytes": self.sum(|run| run.bytes),
+            "damaged": self.sum(|run| run.damaged),
+            "repaired": self.sum(|run| run.healed),
+            "hints_damaged": self.sum(|run| run.hints_damaged),
+            "index_errors": self.sum(|run| run.drifts),
             "complete": self.rows.len() == self.runs().filter(|(_, run)| is_complete(run)).count(),
             "nodes": self.rows.iter().map(node).collect::<Vec<_>>(),
         })
