@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use dynkv_client::Context;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// How many contexts are remembered, with about 150 bytes each. The contexts of other keys are read
@@ -53,13 +53,9 @@ impl Contexts {
         Contexts { state: Mutex::new(state), freed: Notify::new() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Locks `key`, unless it is locked already.
     pub(crate) fn try_lock(self: &Arc<Self>, key: u64) -> Option<KeyLock> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.locked.insert(key) {
             return None;
         }
@@ -82,13 +78,13 @@ impl Contexts {
 
     /// To be called before a read of `key`.
     pub(crate) fn start_read(&self, key: u64) -> ReadStart {
-        ReadStart(self.state().slot(key).writes)
+        ReadStart(self.state.lock().slot(key).writes)
     }
 
     /// Remembers the `context` that a read returned. If a write has begun since `start`, the
     /// context may be out of date and is ignored.
     pub(crate) fn end_read(&self, key: u64, start: ReadStart, context: Context) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.locked.contains(&key) && state.slot(key).writes == start.0 {
             *state.slot(key) = Slot { key, writes: start.0, context: Some(context) };
         }
@@ -96,7 +92,7 @@ impl Contexts {
 
     /// Forgets the context of `key`, after a write without a lock.
     pub(crate) fn forget(&self, key: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let slot = state.slot(key);
         slot.writes += 1;
         if slot.key == key {
@@ -115,14 +111,14 @@ impl State {
 impl KeyLock {
     /// The context of the last write or read of the key, if it is known.
     pub(crate) fn context(&self) -> Option<Context> {
-        let mut state = self.contexts.state();
+        let mut state = self.contexts.state.lock();
         let slot = state.slot(self.key);
         slot.context.clone().filter(|_| slot.key == self.key)
     }
 
     /// Sets the context after a write, or `None` if the outcome is unknown.
     pub(crate) fn set_context(&self, context: Option<Context>) {
-        let mut state = self.contexts.state();
+        let mut state = self.contexts.state.lock();
         let slot = state.slot(self.key);
         *slot = Slot { key: self.key, writes: slot.writes, context };
     }
@@ -130,7 +126,7 @@ impl KeyLock {
 
 impl Drop for KeyLock {
     fn drop(&mut self) {
-        self.contexts.state().locked.remove(&self.key);
+        self.contexts.state.lock().locked.remove(&self.key);
         self.contexts.freed.notify_waiters();
     }
 }

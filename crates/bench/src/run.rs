@@ -211,7 +211,7 @@ impl Bench {
         let elapsed = started.elapsed();
         let (client_after, nodes_after) = (process::own_cpu(), process::usage(&self.nodes.pids));
 
-        let mut stats = work.stats().clone();
+        let mut stats = work.stats.lock().clone();
         stats.not_started = schedule.not_started();
         if stats.done == 0
             && let Some(error) = stats.first_error
@@ -271,7 +271,7 @@ fn bar(progress: Progress, phase: Phase, goal: Goal) -> ProgressBar {
 
 fn show_progress(bar: &ProgressBar, goal: Goal, started: Instant, work: &Work) {
     let (done, errors) = {
-        let stats = work.stats();
+        let stats = work.stats.lock();
         (stats.done, stats.errors())
     };
     let elapsed = started.elapsed();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynkv_admin::with_quorum;
 use dynkv_client::{Client, Context, Error, Fetched, Stored};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
@@ -45,10 +45,6 @@ pub(crate) struct Work {
 }
 
 impl Work {
-    pub(super) fn stats(&self) -> MutexGuard<'_, Stats> {
-        self.stats.lock()
-    }
-
     pub(super) async fn run(self: Arc<Self>, client: Client, mut rng: SmallRng) {
         while let Some(slot) = self.schedule.next().await {
             let ended = match self.phase.draw(&mut rng) {
@@ -60,7 +56,7 @@ impl Work {
                 Action::Assign => self.assign(&client, slot, &mut rng).await,
                 Action::Count => self.count(&client, slot).await,
             };
-            let mut stats = self.stats();
+            let mut stats = self.stats.lock();
             match ended {
                 Ok((operation, begun)) => stats.done(operation, begun.elapsed()),
                 Err(error) => stats.failed(&error),
@@ -106,7 +102,7 @@ impl Work {
         let begun = slot.start();
         let read_start = self.contexts.start_read(number);
         let fetched = self.read(client, key(number)).await?;
-        self.stats().got(fetched.siblings.len());
+        self.stats.lock().got(fetched.siblings.len());
         if fetched.siblings.len() > 1 {
             // Remembered, so that the next put replaces all siblings.
             self.contexts.end_read(number, read_start, fetched.context);
@@ -138,7 +134,7 @@ impl Work {
             self.inserts.end(number);
         }
         let (begun, bytes) = put?;
-        self.stats().inserted_bytes += bytes;
+        self.stats.lock().inserted_bytes += bytes;
         Ok((Operation::Put, begun))
     }
 
@@ -154,7 +150,7 @@ impl Work {
     ) -> Result<(Instant, u64), Error> {
         let mut context = lock.context();
         if context.is_none() && !new {
-            self.stats().contexts_read += 1;
+            self.stats.lock().contexts_read += 1;
             context = Some(self.read(client, key(lock.key)).await?.context);
         }
         let value = self.values.draw(rng);
@@ -185,7 +181,7 @@ impl Work {
         let number = self.draw_key(rng);
         let begun = slot.start();
         let fetched = self.read(client, key(number)).await?;
-        self.stats().got(fetched.siblings.len());
+        self.stats.lock().got(fetched.siblings.len());
         let written =
             self.write(client, number, Some(&fetched.context), self.values.draw(rng)).await;
         // Other workers may write the key at the same time, which makes siblings, so this context

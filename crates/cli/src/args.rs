@@ -109,7 +109,7 @@ impl Command {
             Command::Bucket(command) => block_on(command.run()),
             Command::Status(command) => block_on(command.run()),
             Command::Diag(command) => block_on(command.run()),
-            Command::Top(command) => command.run(),
+            Command::Top(command) => block_on(command.run()),
             Command::Ring(command) => command.run(),
             Command::Hints(command) => command.run(),
             Command::Merkle(command) => command.run(),

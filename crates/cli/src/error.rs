@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use dynkv_admin::AdminError;
 use dynkv_admin::address::AddressError;
-use dynkv_admin::members::spec::MemberError;
 use dynkv_client::net::NameError;
 use dynkv_client::net::certs::CertsError;
 use dynkv_client::proto::{BucketError, FailureCode};
@@ -31,8 +30,6 @@ pub(crate) enum CliError {
     Context(#[from] ParseContextError),
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    #[error(transparent)]
-    Member(#[from] MemberError),
     #[error(transparent)]
     Name(#[from] NameError),
     #[error(transparent)]
@@ -114,7 +111,6 @@ impl CliError {
             CliError::Address(_)
             | CliError::Context(_)
             | CliError::Bucket(_)
-            | CliError::Member(_)
             | CliError::Name(_)
             | CliError::Certs(_)
             | CliError::ClusterFile(_)

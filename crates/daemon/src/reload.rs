@@ -25,20 +25,20 @@ const FILTER: &str = "info";
 pub(crate) struct NodeFiles {
     /// The configuration file; `dyn node config` prints one
     #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
+    config: Option<PathBuf>,
     /// The certificate of the cluster's CA
     #[arg(long, value_name = "FILE")]
-    pub(crate) ca: Option<PathBuf>,
+    ca: Option<PathBuf>,
     /// The node's certificate, which holds its id and the name of its cluster
     #[arg(long, value_name = "FILE")]
-    pub(crate) certificate: Option<PathBuf>,
+    certificate: Option<PathBuf>,
     /// The private key of the certificate
     #[arg(long, value_name = "FILE")]
-    pub(crate) key: Option<PathBuf>,
+    key: Option<PathBuf>,
     /// What to log, for example `debug` or `dynkv_node=debug`. The variable DYN_LOG overrides the
     /// configuration file, but not this option [default: DYN_LOG, or else info]
     #[arg(long, value_name = "FILTER")]
-    pub(crate) log: Option<String>,
+    log: Option<String>,
 }
 
 impl NodeFiles {

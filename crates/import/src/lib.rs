@@ -154,6 +154,18 @@ pub(crate) enum ItemError {
 }
 
 impl Entry {
+    /// A key with one new value.
+    pub(crate) fn new(address: Address, version: Version) -> Entry {
+        let versions = vec![version];
+        Entry {
+            address,
+            versions,
+            concurrent_delete: false,
+            has_life: false,
+            own_lifetime_ms: None,
+        }
+    }
+
     pub(crate) fn has_increments(&self) -> bool {
         self.elements().any(|element| element.value.is_none())
     }

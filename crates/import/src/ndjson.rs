@@ -482,32 +482,12 @@ impl<R: BufRead> Lines<R> {
         }
         self.number += 1;
         if read > limit && line.last() != Some(&b'\n') {
-            self.read_bytes += skip_line(&mut self.reader)?;
+            self.read_bytes += self.reader.skip_until(b'\n')? as u64;
             return Ok(Some(Err(ItemError::Line { limit })));
         }
         // In any line, because files may have been joined.
         line.drain(..line.len() - without_mark(&line).len());
         Ok(Some(Ok(line)))
-    }
-}
-
-/// Reads to the end of the line and returns the number of bytes.
-fn skip_line(reader: &mut impl BufRead) -> io::Result<u64> {
-    let mut skipped = 0;
-    loop {
-        let buffer = reader.fill_buf()?;
-        if buffer.is_empty() {
-            return Ok(skipped);
-        }
-        let (used, ended) = match buffer.iter().position(|&byte| byte == b'\n') {
-            Some(at) => (at + 1, true),
-            None => (buffer.len(), false),
-        };
-        reader.consume(used);
-        skipped += used as u64;
-        if ended {
-            return Ok(skipped);
-        }
     }
 }
 

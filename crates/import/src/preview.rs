@@ -1,7 +1,5 @@
 //! `dyn import --dry-run`: the first entries as they would be stored, and the totals.
 
-use std::time::SystemTime;
-
 use dynkv_admin::address::show_key;
 use dynkv_admin::text;
 use dynkv_client::proto::Lifetime;
@@ -28,7 +26,7 @@ pub struct Preview {
 
 /// Reads all items. `note` gets a message for each refused one.
 pub(super) fn of(items: Items, note: fn(String)) -> Preview {
-    let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let now_ms = crate::export::now_ms();
     let has_expired = |it: &Version| matches!(it.lifetime, Lifetime::UntilMs(ms) if ms <= now_ms);
     let (mut tally, mut value_bytes_max) = (Tally::default(), 0);
     let mut first = Vec::new();

@@ -199,13 +199,7 @@ fn tree_item(
                     let address = target.address(None, key)?;
                     target.check(&address, metadata.len())?;
                     let value = read_limited(found.path(), target.limits(&address.bucket).value)?;
-                    Ok(Entry {
-                        address,
-                        versions: vec![Version { value, ..Version::default() }],
-                        concurrent_delete: false,
-                        has_life: false,
-                        own_lifetime_ms: None,
-                    })
+                    Ok(Entry::new(address, Version { value, ..Version::default() }))
                 })
             } else {
                 let kind = if found.file_type().is_symlink() { "link" } else { "special file" };

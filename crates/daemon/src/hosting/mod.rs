@@ -18,8 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
-use self::gateway::Https;
-use self::gateway::SharedGateway;
+use self::gateway::{Https, SharedGateway};
 pub use self::run::Outcome;
 use self::run::{End, run_once};
 pub use self::start::Start;

@@ -110,6 +110,6 @@ fn raise_format(header: &mut Value, format: u32) -> u64 {
     raised
 }
 
-fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }

@@ -40,6 +40,7 @@ enum Remark {
 }
 
 /// Converts the rows of one pass.
+#[derive(Default)]
 pub(super) struct Columns {
     options: RowOptions,
     /// The time since 1970.
@@ -60,15 +61,7 @@ pub(super) struct Columns {
 impl Columns {
     pub(super) fn new(options: RowOptions) -> Columns {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        Columns {
-            options,
-            now,
-            remarks: BTreeMap::new(),
-            has_lifetime: None,
-            has_exact_lifetime: false,
-            has_value: None,
-            members: BTreeMap::new(),
-        }
+        Columns { options, now, ..Columns::default() }
     }
 
     /// The key and the value of a row. `None` if the options leave it out.

@@ -156,13 +156,7 @@ impl Rows {
                 Ok(Some(Keyed { place, key, version })) => {
                     let entry = target.address(None, key).and_then(|address| {
                         target.check(&address, version.value.len() as u64)?;
-                        Ok(Entry {
-                            address,
-                            versions: vec![version],
-                            concurrent_delete: false,
-                            has_life: false,
-                            own_lifetime_ms: None,
-                        })
+                        Ok(Entry::new(address, version))
                     });
                     return Some(Item { place: current.named(place), read_bytes, entry });
                 }

@@ -49,10 +49,7 @@ impl Record {
             )));
         }
         // Only the head of a file, which serves as a sample, can end inside a letter.
-        let lossy = |error: std::string::FromUtf8Error| {
-            String::from_utf8_lossy(error.as_bytes()).into_owned()
-        };
-        self.cells.push(String::from_utf8(cell).unwrap_or_else(lossy));
+        self.cells.push(String::from_utf8_lossy_owned(cell));
         self.quoted.push(quote != Quote::None);
         Ok(())
     }

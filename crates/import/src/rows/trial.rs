@@ -40,10 +40,8 @@ impl Trial {
     /// Adds `row` to the examples. Its value differs from that of another trial at `offset`.
     fn show(&mut self, row: &Keyed, offset: usize) {
         let value = &row.version.value;
-        let start = str::from_utf8(value).map_or(0, |text| {
-            let starts = 0..=offset.saturating_sub(CONTEXT_BYTES);
-            starts.rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0)
-        });
+        let wanted = offset.saturating_sub(CONTEXT_BYTES);
+        let start = str::from_utf8(value).map_or(0, |text| text.floor_char_boundary(wanted));
         let cut = if start > 0 { "..." } else { "" };
         let expiry = match row.version.lifetime {
             Lifetime::OfBucket => String::new(),

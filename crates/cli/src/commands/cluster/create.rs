@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::nodes::about;
@@ -93,7 +93,7 @@ fn mark_hosts(members: &mut [MemberSpec]) {
 }
 
 impl Create {
-    pub(super) fn run(mut self) -> Result<Exit, CliError> {
+    pub(super) async fn run(mut self) -> Result<Exit, CliError> {
         for host in &self.hosts {
             self.member.extend(host.members()?);
         }
@@ -114,54 +114,52 @@ impl Create {
                 file.seeds.push(address.clone());
             }
         }
-        block_on(async {
-            let client = self.connection.client_of(&file).await?;
-            let (founding, partitions) = self.create_cluster(&client, seeds).await?;
-            let late = self.wait_serving(&client).await;
-            let members = text::count(self.member.len() as u64, "member");
-            let refreshed = client.refresh().await;
-            if self.json {
-                let created = json!({
-                    "cluster": client.cluster(),
-                    "founding": founding.to_string(),
-                    "members": self.member.iter().map(|spec| spec.member.id.to_string()).collect::<Vec<_>>(),
-                    "partitions": partitions.get(),
-                    "replicas": self.replicas,
-                    "serving": late.is_empty(),
-                });
-                output::json(&created)?;
-            }
-            if !late.is_empty() {
-                return Err(CliError::Unknown(format!(
-                    "cluster {} is founded with {members}, but after {} some do not serve yet ({}): see `dyn status`",
-                    client.cluster(),
-                    text::duration(self.wait.as_millis() as u64),
-                    late.join("; ")
-                )));
-            }
-            let view = refreshed.map_err(CliError::of("cluster create"))?;
-            if usize::from(self.replicas) > self.member.len() {
-                output::note(format_args!(
-                    "there are fewer members than {} replicas ({members}): all of them store each key",
-                    self.replicas
-                ));
-            }
-            let hosts = view.ring().member_spread().hosts;
-            if hosts < usize::from(self.replicas).min(self.member.len()) {
-                output::note(format_args!(
-                    "{} replicas on {} share a disk, so one lost disk can lose acknowledged writes: add hosts with `dyn cluster init`",
-                    self.replicas,
-                    text::count(hosts as u64, "host")
-                ));
-            }
-            if !self.json {
-                output::line(format_args!(
-                    "cluster {} is founded with {members} and serves (founding {founding})",
-                    client.cluster()
-                ))?;
-            }
-            Ok(Exit::Ok)
-        })
+        let client = self.connection.client_of(&file).await?;
+        let (founding, partitions) = self.create_cluster(&client, seeds).await?;
+        let late = self.wait_serving(&client).await;
+        let members = text::count(self.member.len() as u64, "member");
+        let refreshed = client.refresh().await;
+        if self.json {
+            let created = json!({
+                "cluster": client.cluster(),
+                "founding": founding.to_string(),
+                "members": self.member.iter().map(|spec| spec.member.id.to_string()).collect::<Vec<_>>(),
+                "partitions": partitions.get(),
+                "replicas": self.replicas,
+                "serving": late.is_empty(),
+            });
+            output::json(&created)?;
+        }
+        if !late.is_empty() {
+            return Err(CliError::Unknown(format!(
+                "cluster {} is founded with {members}, but after {} some do not serve yet ({}): see `dyn status`",
+                client.cluster(),
+                text::duration(self.wait.as_millis() as u64),
+                late.join("; ")
+            )));
+        }
+        let view = refreshed.map_err(CliError::of("cluster create"))?;
+        if usize::from(self.replicas) > self.member.len() {
+            output::note(format_args!(
+                "there are fewer members than {} replicas ({members}): all of them store each key",
+                self.replicas
+            ));
+        }
+        let hosts = view.ring().member_spread().hosts;
+        if hosts < usize::from(self.replicas).min(self.member.len()) {
+            output::note(format_args!(
+                "{} replicas on {} share a disk, so one lost disk can lose acknowledged writes: add hosts with `dyn cluster init`",
+                self.replicas,
+                text::count(hosts as u64, "host")
+            ));
+        }
+        if !self.json {
+            output::line(format_args!(
+                "cluster {} is founded with {members} and serves (founding {founding})",
+                client.cluster()
+            ))?;
+        }
+        Ok(Exit::Ok)
     }
 
     fn partitions(&self) -> PartitionCount {

@@ -41,9 +41,7 @@ impl Enable {
                 Error::NotDone { code: FailureCode::Invalid, message, .. } => {
                     CliError::Refused(message)
                 }
-                other => {
-                    CliError::Request { what: format!("cluster enable {name}"), source: other }
-                }
+                other => CliError::of(format!("cluster enable {name}"))(other),
             })?;
             wait_until_known(&client, output::note).await;
         }

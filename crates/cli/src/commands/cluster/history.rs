@@ -83,16 +83,14 @@ fn all(view: &ClusterView) -> Vec<Line<'_>> {
     let membership = view.membership();
     let mut ignored = membership.ignored().iter().peekable();
     let mut policies = BTreeMap::new();
-    let line = |(number, entry): (usize, &'_ Entry)| {
+    let mut lines = Vec::new();
+    for (number, entry) in (1..).zip(view.history()) {
         // `ignored` has the order of the history.
-        let reason = ignored
-            .next_if(|ignored| ignored.entry == *entry)
-            .map(|ignored| ignored.reason.to_string());
-        (number, reason.or_else(|| policy_ignored(entry, &mut policies)))
-    };
-    let effects: Vec<_> = (1..).zip(view.history()).map(line).collect();
-    let lines = effects.into_iter().zip(view.history());
-    lines.map(|((number, ignored), entry)| Line { number, entry, ignored }).collect()
+        let reason = ignored.next_if(|it| it.entry == *entry).map(|it| it.reason.to_string());
+        let ignored = reason.or_else(|| policy_ignored(entry, &mut policies));
+        lines.push(Line { number, entry, ignored });
+    }
+    lines
 }
 
 /// Why the conflict policy of an entry has no effect: the first policy that is set for a bucket

@@ -34,7 +34,7 @@ impl Cluster {
     pub(crate) fn run(self) -> Result<Exit, CliError> {
         match self {
             Cluster::Init(init) => init.run(),
-            Cluster::Create(create) => create.run(),
+            Cluster::Create(create) => block_on(create.run()),
             Cluster::Plan(plan) => block_on(plan.run()),
             Cluster::Apply(apply) => block_on(apply.run()),
             Cluster::History(history) => block_on(history.run()),

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use self::sample::Sample;
 use self::view::LoadView;
-use crate::connection::{Connection, block_on};
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::exit::Exit;
 use crate::text::parse_duration;
@@ -54,32 +54,30 @@ pub(crate) struct Top {
 }
 
 impl Top {
-    pub(crate) fn run(self) -> Result<Exit, CliError> {
-        block_on(async {
-            let client = self.connection.client().await?;
-            if self.keys {
-                let buckets = self.bucket.as_slice();
-                return keys::run(&client, buckets, self.limit, self.interval, self.json).await;
+    pub(crate) async fn run(self) -> Result<Exit, CliError> {
+        let client = self.connection.client().await?;
+        if self.keys {
+            let buckets = self.bucket.as_slice();
+            return keys::run(&client, buckets, self.limit, self.interval, self.json).await;
+        }
+        let mut sampler = LoadSampler::new(client.clone());
+        let first = Sample::take(&client, &mut sampler).await;
+        if !self.json && io::stdout().is_terminal() {
+            let mut view = LoadView::new(first);
+            let ask = async || Sample::take(&client, &mut sampler).await;
+            screen::show(&mut view, self.interval, ask).await?;
+            return Ok(Exit::Ok);
+        }
+        // Rates need two samples.
+        sleep(self.interval).await;
+        let sample = Sample::take(&client, &mut sampler).await;
+        match self.json {
+            true => output::json(&sample.as_json())?,
+            false => {
+                output::line(sample.summary())?;
+                output::line(sample.as_table())?;
             }
-            let mut sampler = LoadSampler::new(client.clone());
-            let first = Sample::take(&client, &mut sampler).await;
-            if !self.json && io::stdout().is_terminal() {
-                let mut view = LoadView::new(first);
-                let ask = async || Sample::take(&client, &mut sampler).await;
-                screen::show(&mut view, self.interval, ask).await?;
-                return Ok(Exit::Ok);
-            }
-            // Rates need two samples.
-            sleep(self.interval).await;
-            let sample = Sample::take(&client, &mut sampler).await;
-            match self.json {
-                true => output::json(&sample.as_json())?,
-                false => {
-                    output::line(sample.summary())?;
-                    output::line(sample.as_table())?;
-                }
-            }
-            Ok(Exit::Ok)
-        })
+        }
+        Ok(Exit::Ok)
     }
 }
