@@ -9,7 +9,7 @@ use tempfile::NamedTempFile;
 fuzz_target!(|data: &[u8]| {
     let mut file = NamedTempFile::new().expect("a temporary file");
     file.write_all(data).expect("room for the file");
-    if let Ok(bytes) = dynkv_node::count_snapshot_bytes(file.path()) {
+    if let Ok(bytes) = dynkv_datadir::snapshot::count_snapshot_bytes(file.path()) {
         assert!(bytes < data.len());
     }
 });

@@ -59,16 +59,7 @@ mod tasks;
 mod transfers;
 mod watch;
 
-pub use dynkv_datadir::{
-    LoadError,
-    conversion::{ConvertError, convert_store},
-    disk::is_old as disk_is_old,
-    folder::DataDirError,
-    snapshot::{
-        RestoreAs, RestoreError, Restored, WholeCluster, restore_absent, restore_snapshot,
-        snapshot_founding, snapshot_node,
-    },
-};
+pub use dynkv_datadir::{LoadError, folder::DataDirError};
 pub use dynkv_net as net;
 pub use dynkv_replica::{env::Env, notify::ChangeListener};
 pub use dynkv_store as storage;
@@ -83,16 +74,7 @@ pub use self::{
 };
 
 #[doc(hidden)]
-pub use {
-    dynkv_datadir::{
-        salvage::offline::NodeCopy,
-        snapshot::{
-            MergedSnapshots, begin_generation, count_snapshot_bytes, note_backup, snapshot_set,
-        },
-    },
-    dynkv_store::durable::create_dir_durably,
-    peers::gossip::reencode_gossip,
-};
+pub use peers::gossip::reencode_gossip;
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

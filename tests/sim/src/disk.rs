@@ -141,7 +141,7 @@ impl Snapshot {
                 history.merge(&piece).expect("it has room");
             }
         }
-        dynkv_node::begin_generation(&mut history, node, None).expect("it is intact");
+        dynkv_datadir::snapshot::begin_generation(&mut history, node, None).expect("it is intact");
         self.1.insert((Space::Meta, Bytes::from_static(b"history")), history.to_bytes().into());
     }
 }

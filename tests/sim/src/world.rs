@@ -178,7 +178,7 @@ impl World {
         let host = &mut self.hosts[index];
         let gate = Gate::default();
         let (mut storage, mut label) = host.disk.mount(gate.clone());
-        if dynkv_node::disk_is_old(&*storage).is_ok_and(|old| old) {
+        if dynkv_datadir::disk::is_old(&*storage).is_ok_and(|old| old) {
             // A real node does the same when it starts.
             host.disk.wipe();
             (storage, label) = host.disk.mount(gate.clone());

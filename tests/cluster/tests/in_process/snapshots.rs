@@ -14,8 +14,9 @@ use dynkv_admin::snapshots::{
     verify_on_nodes,
 };
 use dynkv_client::Client;
+use dynkv_datadir::salvage::offline::NodeCopy;
 use dynkv_net::Role;
-use dynkv_node::{NodeCopy, storage::StorageError};
+use dynkv_node::storage::StorageError;
 use dynkv_proto::{DeleteSnapshot, FailureCode, FetchPiece, FileSum, PIECE_BYTES, piece_checksum};
 use dynkv_ring::NodeId;
 use dynkv_tests::cluster::{Cluster, id};

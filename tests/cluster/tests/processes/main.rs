@@ -38,6 +38,7 @@ mod hosts;
 mod http;
 mod import;
 mod import_memory;
+mod import_proposals;
 mod import_redis;
 mod import_rows;
 mod load;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use dynkv_node::MergedSnapshots;
+use dynkv_datadir::snapshot::MergedSnapshots;
 use dynkv_tests::{files::copy_folder, wait::eventually};
 use serde_json::Value;
 
