@@ -249,14 +249,17 @@ struct Layout {
     is_spaced: bool,
     /// The greater, the more likely: whether the header has the keys' columns, whether it has
     /// several columns, how many rows have its length, the number of its names, and whether the
-    /// delimiter is rarer in text than the comma of `price, EUR` and `4,20`.
+    /// delimiter is rarer in text than the comma of `price, EUR` and `4,20`. Without a header, the
+    /// number of rows with several cells stands for the number of names.
     fit: (bool, bool, usize, usize, bool),
 }
 
 impl Layout {
     fn without_header(delimiter: u8, rows: &[Vec<String>], columns: usize) -> Layout {
         let alike = rows.iter().filter(|row| row.len() == columns).count();
-        Layout { delimiter, title_rows: 0, is_spaced: false, fit: (true, true, alike, 0, false) }
+        let split = rows.iter().filter(|row| row.len() > 1).count();
+        let fit = (true, true, alike, split, false);
+        Layout { delimiter, title_rows: 0, is_spaced: false, fit }
     }
 
     /// `None` if there are no rows.
@@ -296,18 +299,18 @@ impl Layout {
 
 /// Refuses to choose between two delimiters if no header tells them apart, as in `1001;4,20`.
 fn check_delimiter(layouts: &[Layout]) -> io::Result<()> {
-    let fitting_rows = |layout: &&Layout| layout.fit.2;
-    let Some(best) = layouts.iter().max_by_key(fitting_rows) else { return Ok(()) };
-    // Commas are common in text. Another delimiter that fits most rows may have a faulty row.
-    let rival = layouts.iter().find(|other| {
-        ![b',', best.delimiter].contains(&other.delimiter)
-            && fitting_rows(other) * 2 > fitting_rows(&best)
+    let Some(best) = layouts.iter().max_by_key(|layout| layout.fit) else { return Ok(()) };
+    let (_, _, fitting_rows, ..) = best.fit;
+    // Commas are common in text. Any other delimiter that splits most rows may be the true one, even
+    // if the number of cells does not fit: --columns may lack a name.
+    let rival = layouts.iter().find(|Layout { delimiter, fit: (.., split_rows, _), .. }| {
+        ![b',', best.delimiter].contains(delimiter) && split_rows * 2 > fitting_rows
     });
     let Some(rival) = rival else { return Ok(()) };
     let name =
         |it: &Layout| if it.delimiter == b'\t' { "tab".into() } else { shown([it.delimiter]) };
     Err(invalid(format!(
-        "its rows have as many cells as --columns names with either of two delimiters: add --delimiter {} or --delimiter {}",
+        "no header tells which of two delimiters splits its rows: add --delimiter {} or --delimiter {}",
         name(rival),
         name(best)
     )))

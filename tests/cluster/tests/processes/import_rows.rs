@@ -229,7 +229,10 @@ fn two_delimiters_need_a_header_or_the_option() {
     let pair = json!({"key": "1001", "value": "4,20"});
     for (delimiter, name) in [(";", "';'"), ("\t", "tab"), ("|", "'|'")] {
         let rows = "1001;4,20\n1002;3,50\n".replace(';', delimiter);
-        for file in [rows.clone(), format!("{rows}net, in EUR\n")] {
+        let with_empty_column = rows.replace('\n', &format!("{delimiter}\n"));
+        let with_third_column = rows.replace(delimiter, &format!("{delimiter}tea{delimiter}"));
+        let with_footer = format!("{rows}net, in EUR\n");
+        for file in [rows.clone(), with_empty_column, with_third_column, with_footer] {
             import(file, &format!("--bucket b --dry-run {options}"))
                 .fails(2, &format!("add --delimiter {name} or --delimiter ','"));
         }
@@ -238,6 +241,7 @@ fn two_delimiters_need_a_header_or_the_option() {
         assert_eq!(first(format!("{rows}1003{delimiter}5\n"), options)[0], pair);
     }
     import("1\ta;b\n", &format!("--bucket b --dry-run {options}")).fails(2, "--delimiter tab");
+    import("1;2;3\n", &format!("--bucket b --dry-run {options}")).fails(2, "the row has 3 cells");
     assert_eq!(first("1,a;b\n2,c\n", options)[0], json!({"key": "1", "value": "a;b"}));
     assert_eq!(first("a;b\nc\n", "--columns k --key k")[0]["key"], "a;b");
 }
