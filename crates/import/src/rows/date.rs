@@ -5,6 +5,7 @@ use jiff::civil::{Date, DateTime};
 use jiff::fmt::temporal::Pieces;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+const DAY_S: i32 = 24 * 60 * 60;
 
 /// The spellings of a day, with a hyphen in place of each separator.
 const DAYS: [&str; 7] =
@@ -21,10 +22,12 @@ pub(super) fn date(text: &str) -> Option<(u64, bool)> {
     };
     let iso = format!("{}T{}", day_of(day)?, iso_time(&time[1..])?);
     // `Timestamp` refuses the last day of the year 9999, and `DateTime` would drop the offset.
-    let pieces = Pieces::parse(&iso).ok()?;
+    // jiff would accept any text in brackets after the offset.
+    let pieces = Pieces::parse(&iso).ok().filter(|_| !iso.contains('['))?;
     let local = pieces.date().to_datetime(pieces.time()?).duration_since(EPOCH);
     let offset = pieces.to_numeric_offset();
-    let offset_ms = offset.map_or(0, |offset| i128::from(offset.seconds()) * 1000);
+    let offset_s = offset.map_or(0, |offset| offset.seconds());
+    let offset_ms = (offset_s.abs() < DAY_S).then_some(i128::from(offset_s) * 1000)?;
     Some(((local.as_millis() - offset_ms).try_into().ok()?, offset.is_none()))
 }
 
@@ -114,7 +117,17 @@ mod tests {
 
     #[test]
     fn no_part_of_a_date_is_ignored() {
-        for zone in ["–05:00", " МСК", "時", " 15", " UTC+1", "[Asia/Tokyo]", "Z!"] {
+        for zone in [
+            "–05:00",
+            " МСК",
+            "時",
+            " 15",
+            " UTC+1",
+            "[Asia/Tokyo]",
+            "+01:00[Asia/Tokyo]",
+            "+25:00",
+            "Z!",
+        ] {
             assert_eq!(date(&format!("2031-03-04 09:30{zone}")), None, "{zone}");
         }
         for text in [

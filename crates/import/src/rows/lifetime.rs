@@ -101,7 +101,7 @@ pub(super) fn expiry(text: &str) -> Result<(Lifetime, bool), String> {
     match Lifetime::UntilMs(ms).check() {
         Ok(()) => Ok((Lifetime::UntilMs(ms), lacks_zone)),
         Err(_) => problem(
-            "is not a clear date from 1973 to 9999: write 2031-01-31, 2031-01-31T12:00:00Z, or seconds since 1970",
+            "is not a clear date from 1973 to 9999, or has a wrong weekday, or an unknown word or zone: write 2031-01-31, 2031-01-31T12:00:00Z, or seconds since 1970",
         ),
     }
 }
