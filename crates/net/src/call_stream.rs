@@ -81,8 +81,8 @@ impl CallStream {
         self.opened.elapsed().as_millis() as u32
     }
 
-    pub(crate) fn route(&self) -> Route {
-        *self.route.lock()
+    pub(crate) fn route(&self) -> MutexGuard<'_, Route> {
+        self.route.lock()
     }
 
     /// Refuses new calls and queued ones. Calls already sent may still be answered.

@@ -3,9 +3,10 @@
 //! quinn never raises the least round trip of a connection. Without this, a healthy node whose
 //! route has grown would look silent at each request, until its connection is renewed.
 //!
-//! Invariant: a route counts as long only if no probe of a whole period was quick, and only until
-//! the next quick one. A stall must not pass for distance, or the next stall would be noticed late.
-//! It cannot, because probes are dense, and the last one before the end of a stall is quick.
+//! Invariant: a route counts as long only after a whole period without a quick probe, and without
+//! a low estimate of QUIC. Either of these ends it. A stall must not pass for distance, or the next
+//! stall would be noticed late. The answers after a stall arrive at once, so they fill no period.
+//! And the estimate between two stalls is low, so these do not add up.
 
 use std::time::Duration;
 
@@ -50,10 +51,13 @@ impl Route {
         }
     }
 
-    /// The least round trip of a long route, given QUIC's estimate `rtt`. That estimate shows when
-    /// the route is short again, because a node that answers quickly gets no probes.
-    pub(crate) fn long_round_trip(&self, rtt: Duration) -> Option<Duration> {
-        Some(self.least.min(rtt)).filter(|least| *least >= SILENT_MIN)
+    /// Notes QUIC's estimate of the round trip. Only it shows that a node without probes is quick.
+    /// Returns the least round trip of a long route, and zero for any other.
+    pub(crate) fn on_estimate(&mut self, rtt: Duration) -> Duration {
+        if rtt < SILENT_MIN {
+            *self = Route::default();
+        }
+        self.least.min(rtt)
     }
 }
 
@@ -71,7 +75,7 @@ mod tests {
         let mut was_long = false;
         for sent_ms in (0..10_000).step_by(10) {
             route.on_answer(start.wrapping_add(sent_ms), start.wrapping_add(answered_ms(sent_ms)));
-            was_long |= route.long_round_trip(SECOND).is_some();
+            was_long |= !route.on_estimate(SECOND).is_zero();
         }
         (route, was_long)
     }
@@ -79,10 +83,22 @@ mod tests {
     #[test]
     fn route_is_long_until_a_quick_answer() {
         let (mut route, _) = probed(|sent_ms| sent_ms + 150 + sent_ms % 70);
-        assert_eq!(route.long_round_trip(SECOND), Some(Duration::from_millis(150)));
-        assert_eq!(route.long_round_trip(Duration::from_millis(74)), None);
+        assert_eq!(route.on_estimate(SECOND), Duration::from_millis(150));
+        assert_eq!({ route }.on_estimate(Duration::from_millis(74)), Duration::ZERO);
         route.on_answer(0, 74);
-        assert_eq!(route.long_round_trip(SECOND), None);
+        assert_eq!(route.on_estimate(SECOND), Duration::ZERO);
+    }
+
+    #[test]
+    fn stalls_that_outlast_their_probes_do_not_add_up() {
+        let mut route = Route::default();
+        for begun_ms in [0, 60_000, 120_000] {
+            route.on_estimate(Duration::from_millis(1));
+            for sent_ms in (0..1000).step_by(10) {
+                route.on_answer(begun_ms + sent_ms, begun_ms + 3000);
+            }
+            assert_eq!(route.on_estimate(SECOND), Duration::ZERO);
+        }
     }
 
     #[test]

@@ -101,9 +101,9 @@ impl Watched {
 
     /// The shortest round trip so far, or since the route has become long.
     pub(crate) fn rtt_min(&self) -> Duration {
-        let least = self.quinn.min_rtt();
-        let long = self.probed().route().long_round_trip(self.quinn.rtt());
-        long.map_or(least, |long| long.max(least))
+        let rtt = self.quinn.rtt();
+        let long = self.probed().route().on_estimate(rtt);
+        long.max(self.quinn.min_rtt())
     }
 
     fn publish(&self, state: &mut State, liveness: Liveness) {
