@@ -10,8 +10,8 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// A value with a binary form: node ids, and everything that a payload sends.
 ///
-/// Implemented for `bool`, unsigned integers, bytes, strings, socket addresses, options, tuples,
-/// and the types of this crate. Your own type implements it by means of these:
+/// Implemented for `bool`, unsigned integers, `i64`, vectors, strings, socket addresses, options,
+/// tuples, and the types of this crate. Your own type implements it by means of these:
 ///
 /// ```
 /// use dynkv_gossip::Codec;
@@ -132,6 +132,17 @@ impl Codec for usize {
     }
 }
 
+/// The lowest bit is the sign, so that small negative numbers are short, too.
+impl Codec for i64 {
+    fn encode(&self, to: &mut Vec<u8>) {
+        ((self << 1) ^ (self >> 63)).cast_unsigned().encode(to);
+    }
+
+    fn decode(from: &mut &[u8]) -> Option<Self> {
+        u64::decode(from).map(|bits| (bits >> 1).cast_signed() ^ -(bits & 1).cast_signed())
+    }
+}
+
 impl<const N: usize> Codec for [u8; N] {
     fn encode(&self, to: &mut Vec<u8>) {
         to.extend_from_slice(self);
@@ -142,22 +153,20 @@ impl<const N: usize> Codec for [u8; N] {
     }
 }
 
-impl Codec for Vec<u8> {
+/// Each element needs at least one byte.
+impl<T: Codec> Codec for Vec<T> {
     fn encode(&self, to: &mut Vec<u8>) {
-        (self.len() as u64).encode(to);
-        to.extend_from_slice(self);
+        encode_list(self, to);
     }
 
     fn decode(from: &mut &[u8]) -> Option<Self> {
-        let length = u64::decode(from)?.try_into().ok()?;
-        take(from, length).map(Self::from)
+        decode_list(from, from.len())
     }
 }
 
 impl Codec for String {
     fn encode(&self, to: &mut Vec<u8>) {
-        (self.len() as u64).encode(to);
-        to.extend_from_slice(self.as_bytes());
+        encode_list(self.as_bytes(), to);
     }
 
     fn decode(from: &mut &[u8]) -> Option<Self> {
@@ -167,8 +176,7 @@ impl Codec for String {
 
 impl Codec for Box<[u8]> {
     fn encode(&self, to: &mut Vec<u8>) {
-        (self.len() as u64).encode(to);
-        to.extend_from_slice(self);
+        encode_list(self, to);
     }
 
     fn decode(from: &mut &[u8]) -> Option<Self> {
@@ -178,8 +186,7 @@ impl Codec for Box<[u8]> {
 
 impl Codec for Box<str> {
     fn encode(&self, to: &mut Vec<u8>) {
-        (self.len() as u64).encode(to);
-        to.extend_from_slice(self.as_bytes());
+        encode_list(self.as_bytes(), to);
     }
 
     fn decode(from: &mut &[u8]) -> Option<Self> {

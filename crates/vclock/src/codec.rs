@@ -16,7 +16,7 @@ impl<A: Codec + Ord + Clone, V: Codec> Siblings<A, V> {
     /// use dynkv_vclock::{CausalContext, Siblings};
     ///
     /// let mut task = Siblings::new();
-    /// task.put(7_u64, &CausalContext::new(), ("buy milk".to_owned(), false))?;
+    /// task.put(7_u64, &CausalContext::new(), (vec!["milk".to_owned()], -2_i64, i64::MIN, false))?;
     /// assert_eq!(Siblings::from_bytes(&task.to_bytes())?, task);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
