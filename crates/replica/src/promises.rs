@@ -59,14 +59,14 @@ pub(crate) type Queue = tokio::sync::Mutex<Option<Instant>>;
 pub type KeyLock = tokio::sync::OwnedMutexGuard<Option<Instant>>;
 
 /// What a replica needs to decide whether it acknowledges a conditional write. The fields are those
-/// of [`PromisedPut`].
+/// of [`PromisedPut`](dynkv_proto::PromisedPut).
 #[derive(Clone)]
 pub struct Claim {
     /// The ballot of the write.
     pub ballot: Ballot,
-    /// The digest that names the write.
+    /// The digest of the state as the leader wrote it.
     pub written: Digest,
-    /// The context that the write's leader has read.
+    /// The context of the written state, unless the leader has merged this replica's promise.
     pub seen: Option<CausalContext<Actor>>,
 }
 

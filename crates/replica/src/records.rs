@@ -2,7 +2,7 @@
 //!
 //! Invariant: only [`Records`] changes a record or its entry in the digest index, and it changes
 //! both in one atomic batch. So the [trees](super::trees), the [sizes](super::sizes), the logs of
-//! watches, the notes about expiries and the [cache](super::cache) miss no change.
+//! watches, the notes about expiries and the cache miss no change.
 
 use std::sync::{
     Arc,

@@ -60,7 +60,8 @@ impl Replica {
         Ok((reply, state))
     }
 
-    /// See [`PutIds::is_repeated`].
+    /// Whether the put was applied, or a later attempt has asked about it. `None` if this node's
+    /// memory of puts is too young to tell.
     pub fn find_repetition(&self, question: &FindRepetition) -> Option<bool> {
         let within = Duration::from_millis(question.within_ms);
         self.put_ids().is_repeated(question.put_id, within, Instant::now())

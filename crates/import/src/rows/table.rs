@@ -301,8 +301,8 @@ impl Layout {
 fn check_delimiter(layouts: &[Layout]) -> io::Result<()> {
     let Some(best) = layouts.iter().max_by_key(|layout| layout.fit) else { return Ok(()) };
     let (_, _, fitting_rows, ..) = best.fit;
-    // Commas are common in text. Any other delimiter that splits most rows may be the true one, even
-    // if the number of cells does not fit: --columns may lack a name.
+    // Commas are common in text. Any other delimiter that splits most rows may be the true one,
+    // even if the number of cells does not fit: --columns may lack a name.
     let rival = layouts.iter().find(|Layout { delimiter, fit: (.., split_rows, _), .. }| {
         ![b',', best.delimiter].contains(delimiter) && split_rows * 2 > fitting_rows
     });

@@ -5,7 +5,7 @@
 //! state that the hint still holds. Two interleavings would lose a write otherwise. The target
 //! acknowledges from memory and loses power after the hint is removed. Or a later write is merged
 //! into the hint between its delivery and the acknowledgement. Hence delivery asks for a durable
-//! write, and [`Hints::remove_delivered`] compares the states within the store's transaction.
+//! write, and `Hints::remove_delivered` compares the states within the store's transaction.
 //!
 //! `layout` defines the stored bytes. `repair::hints` delivers hints, and `replica::write_copy`
 //! reads and writes them for requests.

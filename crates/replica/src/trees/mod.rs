@@ -7,8 +7,8 @@
 //!
 //! *A tree matches the index after all transactions that have run.* Each change updates the tree
 //! within its transaction, on the storage thread. So the tree gets all changes in the order of the
-//! transactions. The change returns a [`TreeChange`], which must be
-//! [committed](TreeChange::committed). If it is dropped instead, the change may be on disk or not,
+//! transactions. The change returns a `TreeChange`, whose method `committed` must be
+//! called after the commit. If it is dropped instead, the change may be on disk or not,
 //! so the tree is dropped and built again. The tree cannot be updated after the commit:
 //! acknowledgements from memory overtake those from disk, so a second change of a key could arrive
 //! before the first.

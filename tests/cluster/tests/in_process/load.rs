@@ -172,7 +172,7 @@ fn hot_key_and_rare_large_key_are_found() {
 
         let problem = hot_keys(&client).await.remove(0);
         assert!(problem.text.ends_with(r"are for b/a b;\u{9b}2J"), "{problem}");
-        assert!(problem.help.contains(r"`dyn ring locate 'b/a b;\u{9b}2J'`"), "{problem:?}");
+        assert!(problem.help.contains(r#"`dyn ring locate "b/a b;\\u{9b}2J"`"#), "{problem:?}");
         sleep(Duration::from_secs(15)).await;
         assert_eq!(hot_keys(&client).await, []);
         sleep(Duration::from_secs(45)).await;
