@@ -128,7 +128,7 @@ bugs! {
         "replica/partitions/voting.rs":
             "impl Partitions {" =>
             "$old
-             pub(crate) fn unseal(&self, partition: u32) {
+             pub fn unseal(&self, partition: u32) {
                  let mut table = self.table.write();
                  table.version += 1;
                  let Part { rules, accepted, .. } = table.part_mut(partition);

@@ -39,7 +39,7 @@ bugs! {
     ExpiredBytesWaitForAll {
         "node/space/free.rs":
             "core.cluster.serving(&view).ok()?;" =>
-            "let is_up = |id| crate::core::placement::is_up(core, &id);
+            "let is_up = |id| crate::placement::is_up(core, &id);
              if $on && !view.membership.members().all(|it| is_up(it.member.id)) { return None; }
              $old",
     }
