@@ -3,6 +3,7 @@
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
 use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const DAY_S: i32 = 24 * 60 * 60;
@@ -26,7 +27,7 @@ pub(super) fn date(text: &str) -> Option<(u64, bool)> {
     let pieces = Pieces::parse(&iso).ok().filter(|_| !iso.contains('['))?;
     let local = pieces.date().to_datetime(pieces.time()?).duration_since(EPOCH);
     let offset = pieces.to_numeric_offset();
-    let offset_s = offset.map_or(0, |offset| offset.seconds());
+    let offset_s = offset.map_or(0, Offset::seconds);
     let offset_ms = (offset_s.abs() < DAY_S).then_some(i128::from(offset_s) * 1000)?;
     Some(((local.as_millis() - offset_ms).try_into().ok()?, offset.is_none()))
 }
