@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use dynkv_net::{Connection, Liveness, LivenessWatch};
-use dynkv_proto::{FailureCode, Frame};
+use dynkv_proto::{FailureCode, Frame, Level};
 use dynkv_ring::NodeId;
 use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -56,6 +56,8 @@ struct Call<'a> {
     attempts: Attempts,
     open: OpenAttempts<'a>,
     began_at: Instant,
+    /// Whether the request is a put whose retry stores a mark, if the cluster's level allows that.
+    needs_mark: bool,
     /// Whether the node of the latest attempt has enough time.
     time: Time,
     /// Watches the node that the request last left because of its silence.
@@ -104,18 +106,19 @@ impl Inner {
             attempts: Attempts::new(routing.retry),
             open: OpenAttempts::default(),
             began_at,
+            needs_mark,
             time: Time::Enough,
             left: None,
         };
-        let answered = call.run(needs_mark).await?;
+        let answered = call.run().await?;
         Ok((kept.expect("a call is answered only after `read` has succeeded"), answered))
     }
 }
 
 impl Call<'_> {
-    async fn run(mut self, needs_mark: bool) -> Result<Answered, Error> {
+    async fn run(mut self) -> Result<Answered, Error> {
         let Some(answered) = self.until_answered().await else { return Err(self.into_error()) };
-        let lacks_mark = needs_mark && answered.is_first && answered.is_overtaken;
+        let lacks_mark = self.needs_mark && answered.is_first && answered.is_overtaken;
         if lacks_mark && Box::pin(self.repeat_at(answered.node)).await.is_none() {
             return Err(self.into_error());
         }
@@ -288,11 +291,15 @@ impl Call<'_> {
         });
         // A request for one node has no other to go to.
         let watch = (!is_named).then(|| connection.watch());
+        let is_harmless_twice = routing.retry == RetryPolicy::Read
+            || self.needs_mark && view.features().level() >= Level::SAFETY;
         let mut attempt = Waiting {
             node,
             policy: routing.retry,
             choice: match routing.target {
-                Target::Partition(_) if self.attempts.count() == 1 => Choice::Fastest,
+                Target::Partition(_) if self.attempts.count() == 1 && is_harmless_twice => {
+                    Choice::Fastest
+                }
                 Target::Leader(_) => Choice::Leader,
                 _ => Choice::Other,
             },

@@ -85,10 +85,12 @@ impl Fault {
 type Kind = (RetryPolicy, Choice);
 const GETS: Kind = (RetryPolicy::Read, Choice::Fastest);
 const STRINGS: Kind = (RetryPolicy::Put, Choice::Fastest);
+/// Puts in a cluster whose level has no marks.
+const UNMARKED: Kind = (RetryPolicy::Put, Choice::Other);
 const HASHES: Kind = (RetryPolicy::Put, Choice::Leader);
 const COUNTERS: Kind = (RetryPolicy::AtMostOnce, Choice::Leader);
 const CONDITIONS: Kind = (RetryPolicy::Promised, Choice::Leader);
-const KINDS: [Kind; 4] = [STRINGS, HASHES, COUNTERS, CONDITIONS];
+const KINDS: [Kind; 5] = [STRINGS, UNMARKED, HASHES, COUNTERS, CONDITIONS];
 
 pub(super) fn attempt(node: NodeId, policy: RetryPolicy, choice: Choice, at: Instant) -> Waiting {
     Waiting {
@@ -128,10 +130,13 @@ struct Outcome {
     /// The longest waits of a get and of a write.
     longest: [u64; 2],
     hedges: usize,
+    repeated_writes: usize,
     unknown: usize,
     /// When a caller last gave up.
     given_up_at: u64,
     leaders_left: u64,
+    /// Whether the first node has a penalty at the end.
+    avoids_first: bool,
 }
 
 struct World {
@@ -241,6 +246,7 @@ impl World {
                 request.attempt = None;
                 request.nodes.pop_front();
                 self.outcome.hedges += usize::from(!request.nodes.is_empty());
+                self.outcome.repeated_writes += usize::from(Work::of(policy) == Work::Write);
             }
         }
     }
@@ -278,7 +284,8 @@ fn run(fault: Fault, writes: Kind, timeout: u64) -> Outcome {
         open.iter().for_each(|number| world.advance(*number));
         world.ms += 1;
     }
-    Outcome { leaders_left: world.health.leaders_left, ..world.outcome }
+    let avoids_first = world.health.is_suspect(world.nodes[0].id, world.now());
+    Outcome { leaders_left: world.health.leaders_left, avoids_first, ..world.outcome }
 }
 
 /// Runs each fault with each kind of writes.
@@ -314,6 +321,18 @@ fn silent_node_is_left_at_once() {
 }
 
 #[test]
+fn put_with_a_mark_leaves_a_quiet_node() {
+    check(&[Fault::Dead], &[STRINGS], 5000, |_, it| it.longest[1] <= 35 && it.avoids_first);
+    check(&[Fault::Dead], &[UNMARKED], 5000, |_, it| it.longest[1] >= 70);
+}
+
+#[test]
+fn lossy_link_makes_few_marks() {
+    check(&[Fault::Loss], &[STRINGS], 5000, |_, it| (1..=48).contains(&it.repeated_writes));
+    check(&[Fault::Loss], &[UNMARKED], 5000, |_, it| it.repeated_writes == 0);
+}
+
+#[test]
 fn starved_node_is_left() {
     check(&[Fault::Starve], &KINDS, 5000, |kind, it| {
         it.longest[0] <= 35 && it.longest[1] <= 220 && it.unknown <= 15 && has_moved_once(kind, it)
@@ -323,7 +342,7 @@ fn starved_node_is_left() {
 /// A stuck node itself refuses counters and conditions.
 #[test]
 fn stuck_node_is_emptied_beyond_the_budget() {
-    check(&[Fault::Peers, Fault::Freeze], &[STRINGS, HASHES], 5000, |kind, it| {
+    check(&[Fault::Peers, Fault::Freeze], &[STRINGS, UNMARKED, HASHES], 5000, |kind, it| {
         it.longest[0] <= 125 && it.longest[1] <= 175 && it.hedges > 100 && has_moved_once(kind, it)
     });
 }

@@ -9,6 +9,8 @@
 //! - Overdue requests add at most a tenth to the load, unless their node is *stuck*: it answers
 //!   nothing, while another node answers later requests. An overloaded node keeps answering, and in
 //!   a common stall no node does. Otherwise each hedge would make further requests overdue.
+//! - A put leaves a quiet node only if its repetition stores a mark, and only a few puts do so.
+//!   Otherwise a lossy link would fill a busy key with marks, until that key refuses retries.
 //! - Only a request for a leader can make that leader stuck. Otherwise one slow get would send the
 //!   increments of one gateway to another replica than those of the other gateways.
 
@@ -37,6 +39,11 @@ const TIME_PER_BYTE: Duration = Duration::from_nanos(500);
 /// client starts with all, because its first requests may meet one sick node.
 const HEDGES_PERCENT: u32 = 10;
 const HEDGES_MAX: u32 = 20;
+
+/// So many puts may leave a quiet node in the time for which their marks may stay. A short stall
+/// looks like the beginning of a failure, and a busy machine has many.
+const QUIET_PUTS_MAX: u32 = 48;
+const MARK_TIME: Duration = Duration::from_mins(10);
 
 /// A node is stuck no sooner than this after a request was overdue there.
 const STUCK_AFTER: Duration = Duration::from_millis(10);
@@ -99,7 +106,8 @@ impl Work {
 /// The reason why an attempt has gone to its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Choice {
-    /// It is the first attempt, and each home replica would do.
+    /// It is the first attempt of a get, or of a put whose copies count as one value. Each home
+    /// replica would do.
     Fastest,
     Leader,
     Other,
@@ -219,12 +227,19 @@ impl Waiting {
         let work = Work::of(self.policy);
         let due_at =
             |least| self.sent_at + (usual * OVERDUE_FACTOR).max(least) + self.extra() + slack();
-        let is_plain_get = self.policy == RetryPolicy::Read && self.choice == Choice::Fastest;
         let soonest = due_at(OVERDUE_MIN);
         let cause = if now >= soonest {
             Cause::Overdue
-        } else if liveness == Liveness::Quiet && is_plain_get {
+        } else if liveness != Liveness::Quiet || self.choice != Choice::Fastest {
+            return Step::Wait(Some(soonest));
+        } else if work == Work::Read {
             Cause::Quiet
+        } else if waited < self.transfer() {
+            return Step::Wait(Some(self.sent_at + self.transfer()));
+        } else if doubts.pays_for_quiet_put(now) {
+            // No request stays to see the node fall silent. Without a penalty, it would get all
+            // requests again at its return, while it still works off its backlog.
+            return Step::Hedge(Cause::Overdue);
         } else {
             return Step::Wait(Some(soonest));
         };
@@ -267,6 +282,9 @@ pub(crate) struct Doubts {
     answered: [Option<Instant>; 2],
     /// The used part of the budget, in percent of one hedge.
     spent_percent: u32,
+    /// The puts that have left a quiet node, and the moment at which that count begins anew.
+    quiet_puts: u32,
+    quiet_puts_end: Option<Instant>,
 }
 
 impl Doubts {
@@ -346,6 +364,15 @@ impl Doubts {
             }
             doubt.was_leader_overdue |= now - attempt.sent_at >= OVERDUE_MIN + attempt.extra();
         }
+    }
+
+    fn pays_for_quiet_put(&mut self, now: Instant) -> bool {
+        if self.quiet_puts_end.is_none_or(|end| now >= end) {
+            self.quiet_puts = 0;
+            self.quiet_puts_end = Some(now + MARK_TIME);
+        }
+        self.quiet_puts = self.quiet_puts.saturating_add(1);
+        self.quiet_puts <= QUIET_PUTS_MAX
     }
 
     fn pays_for_hedge(&mut self) -> bool {

@@ -9,7 +9,7 @@ use dynkv_sim::{
     world::{World, simulate},
 };
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::first_seeds;
 
@@ -137,6 +137,31 @@ fn removed_put_does_not_return() {
 #[test]
 fn copies_return_until_the_level_is_enabled() {
     assert!(!simulate(returned_values(1, 3, Level::FLOOR, Fault::Cut)).is_empty());
+}
+
+/// The longest wait of ten puts that begin with the pause of a host, for each of the hosts.
+async fn longest_wait_in_a_pause(level: Level) -> Duration {
+    let (world, client) = start(1, 3, level).await;
+    let mut longest = Duration::ZERO;
+    for host in 0..3 {
+        let put = |number| client.put("plain", format!("{host}-{number}"), "first").into_future();
+        put(0).await.unwrap();
+        set_fault(&world, host, Fault::Pause, true);
+        let begun = Instant::now();
+        assert!(join_all((1..=10).map(put)).await.iter().all(Result::is_ok));
+        longest = longest.max(begun.elapsed());
+        set_fault(&world, host, Fault::Pause, false);
+        sleep(20 * SECOND).await;
+    }
+    longest
+}
+
+#[test]
+fn put_leaves_a_quiet_node_only_with_marks() {
+    let with_marks = simulate(longest_wait_in_a_pause(Level::LATEST));
+    let without = simulate(longest_wait_in_a_pause(Level::FLOOR));
+    assert!(with_marks <= Duration::from_millis(50), "{with_marks:?}");
+    assert!(without >= Duration::from_millis(75), "{without:?}");
 }
 
 #[test]

@@ -10,8 +10,9 @@ use dynkv_replica::{
     record::{Incoming, Key},
 };
 use dynkv_ring::NodeId;
+use dynkv_state::Operation;
 use dynkv_vclock::Dot;
-use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
+use futures_util::{FutureExt, StreamExt, future::OptionFuture, stream::FuturesUnordered};
 
 use crate::{
     coordinator::{
@@ -82,15 +83,23 @@ pub(super) async fn find_earlier_attempts(
         let nodes = witnesses.drain(..).chain(writers.possible.iter().copied());
         for node in nodes.filter(|it| asked.insert(*it)) {
             let travel = core.peers.travel_time([node].into_iter());
+            let is_left = tried.is_some_and(|tried| tried.contains(&node));
             let timeout = if is_hurried && core.peers.is_failing(node) {
                 timeout.min(HURRIED_LOOKUP + travel)
-            } else if !is_conditional && tried.is_some_and(|tried| tried.contains(&node)) {
+            } else if !is_conditional && is_left {
                 // The client has left this node, whose disk may hang in reads, too.
                 timeout.min(late_after(core, context, 0) + travel)
             } else {
                 timeout
             };
-            let answer = lookup(core, node, frame.clone(), is_conditional, timeout);
+            let hurried_from = match &*new.operation {
+                // An uncertain condition may end as unknown, so it is worth the whole wait.
+                _ if is_conditional => None,
+                // The mark of this attempt covers the copy that the node may have.
+                Operation::Put(put) if is_left && put.repetition.is_some() => Some(Liveness::Quiet),
+                _ => Some(Liveness::Silent),
+            };
+            let answer = lookup(core, node, frame.clone(), hurried_from, timeout);
             answers.push(answer.map(move |it| (node, it)));
         }
         let Some((node, answer)) = answers.next().await else { break };
@@ -170,12 +179,13 @@ async fn lookup_here(
     }
 }
 
-/// Asks one node. A client waits, so a node that is silent or falters gets little time.
+/// Asks one node. A client waits, so a node that falters gets little time. One with the liveness
+/// `hurried_from`, or a worse one, gets only [`HURRIED_LOOKUP`].
 async fn lookup(
     core: &Core,
     node: NodeId,
     frame: Frame,
-    is_conditional: bool,
+    hurried_from: Option<Liveness>,
     timeout: Duration,
 ) -> Result<(PutLookupReply, Bytes), PeerError> {
     let call = core.peers.call_with(node, Class::Foreground, frame, timeout, Patience::Suspicious);
@@ -188,8 +198,7 @@ async fn lookup(
     let answer = tokio::select! {
         biased;
         answer = call => answer,
-        // An uncertain condition may end as unknown, so it is worth the whole wait.
-        error = until(HURRIED_LOOKUP, Liveness::Silent), if !is_conditional => error,
+        Some(error) = OptionFuture::from(hurried_from.map(|it| until(HURRIED_LOOKUP, it))) => error,
         error = until(SILENT_MIN, Liveness::Faltering) => error,
     }?;
     Ok((answer.message()?, answer.body))
