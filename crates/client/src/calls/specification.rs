@@ -348,6 +348,11 @@ fn stuck_node_is_emptied_beyond_the_budget() {
 }
 
 #[test]
+fn node_without_peers_is_left_soon() {
+    check(&[Fault::Peers], &[STRINGS], 5000, |_, it| it.longest.iter().all(|wait| *wait <= 60));
+}
+
+#[test]
 fn short_stall_or_slow_get_moves_no_leader() {
     check(&[Fault::Stall(65), Fault::Loss, Fault::SlowKey], &KINDS, 5000, |_, it| {
         it.longest[0] <= 105 && it.longest[1] <= 75 && it.unknown == 0 && it.leaders_left == 0

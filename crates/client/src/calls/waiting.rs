@@ -28,6 +28,8 @@ use crate::calls::attempts::{ATTEMPT_LIMIT_MIN, RetryPolicy};
 /// A request is overdue after this multiple of its node's usual latency, and after the minimum.
 const OVERDUE_FACTOR: u32 = 8;
 const OVERDUE_MIN: Duration = Duration::from_millis(100);
+/// The minimum for a request that any replica can take, at a node that reacts.
+const FASTEST_OVERDUE_MIN: Duration = Duration::from_millis(40);
 /// The minimum for a write, unless its node is stuck. A healthy disk can stall for longer than
 /// [`OVERDUE_MIN`], and a repeated put makes its key larger for a while.
 const WRITE_OVERDUE_MIN: Duration = Duration::from_millis(150);
@@ -227,7 +229,8 @@ impl Waiting {
         let work = Work::of(self.policy);
         let due_at =
             |least| self.sent_at + (usual * OVERDUE_FACTOR).max(least) + self.extra() + slack();
-        let soonest = due_at(OVERDUE_MIN);
+        let leaves_soon = self.choice == Choice::Fastest && liveness == Liveness::Steady;
+        let soonest = due_at(if leaves_soon { FASTEST_OVERDUE_MIN } else { OVERDUE_MIN });
         let cause = if now >= soonest {
             Cause::Overdue
         } else if liveness != Liveness::Quiet || self.choice != Choice::Fastest {
