@@ -221,6 +221,11 @@ class Wire(unittest.TestCase):
         self.assertEqual((list(bucket.keys()), bucket.get("k")), (["a", "b"], b"v"))
         self.assertEqual(len(set(self.server.connections)), 1)
 
+    def test_line_may_arrive_in_many_pieces(self):
+        long = "k" * (1 << 20)
+        url = self.gateway(whole(f'{{"key":"{long}"}}\n'.encode() * 2 + LIST))
+        self.assertTrue(list(self.bucket(url).keys()) == [long, long, "a", "b"])
+
     def test_address_without_a_scheme_uses_the_given_tls(self):
         url, trust = self.secure(whole(b"v"))
         self.assertEqual(self.bucket(url.removeprefix("https://"), tls=trust).get("k"), b"v")

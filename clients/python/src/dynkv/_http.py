@@ -420,14 +420,20 @@ class _Gateway:
     async def lines(self, request: Request, timeout_s: float) -> AsyncGenerator[str]:
         pool = self._own_pool()
         connection = await self._begin(pool, request, timeout_s)
-        reader, rest = connection.reader, b""
+        reader = connection.reader
+        # The pieces of an unfinished line. Joining them at each arrival would take quadratic time.
+        begun: list[bytes] = []
         try:
             follow(connection.socket)
             while not reader.is_whole:
                 reader.feed(await connection.receive())
                 if reader.status != 200:
                     continue
-                *lines, rest = (rest + reader.take_body()).split(b"\n")
+                *lines, rest = reader.take_body().split(b"\n")
+                if lines:
+                    lines[0] = b"".join([*begun, lines[0]])
+                    begun.clear()
+                begun.append(rest)
                 for line in lines:
                     # From here on, no other gateway can continue the answer.
                     connection.gives_up = None
@@ -440,7 +446,7 @@ class _Gateway:
                 answer = reader.take_answer()
                 self._clock.note(answer)
                 raise problem(answer, request)
-            if rest:
+            if any(begun):
                 raise ConnectionError("the answer ended within a line")
             # An interrupt must not reach the next user of the connection.
             follow(None)
