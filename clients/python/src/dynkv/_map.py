@@ -49,14 +49,18 @@ class Fields[T]:
     @property
     def values(self) -> dict[str, T]:
         """The assigned values. Of concurrent ones, all readers choose the same."""
-        return {name: values[-1] for name in self._fields if (values := self.siblings(name))}
+        fields = self._fields.items()
+        return {name: values[-1] for name, field in fields if (values := self._decoded(field))}
 
     @checked
     def siblings(self, name: str) -> list[T]:
         """All values that were assigned to a field concurrently. Empty ones mark members."""
-        field = self._fields.get(name, {})
-        stored = [text.encode() for text in field.get("values", [])]
-        stored += [base64.b64decode(text) for text in field.get("values_base64", [])]
+        return self._decoded(self._fields.get(name, {}))
+
+    def _decoded(self, field: dict[str, Any]) -> list[T]:
+        stored = [text.encode() for text in field.get("values", ())]
+        if "values_base64" in field:
+            stored += map(base64.b64decode, field["values_base64"])
         return [self._codec.decode(data) for data in stored if data or self._is_value(data)]
 
     def _is_value(self, data: bytes) -> bool:
