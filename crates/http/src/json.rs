@@ -29,18 +29,22 @@ const PARTS_MAX: usize = 20_000;
 /// Room for the answer to a write, or for the members of a sibling beside its value.
 const USUAL_BYTES: usize = 512;
 
-pub(crate) fn json_response(value: &impl Serialize) -> Response<Body> {
+fn line(value: &impl Serialize) -> Vec<u8> {
     let mut line = Vec::with_capacity(USUAL_BYTES);
     serde_json::to_writer(&mut line, value).expect("the members have names, and a vector grows");
     line.push(b'\n');
-    let mut response = headers::response(line.into());
+    line
+}
+
+pub(crate) fn json_response(value: &impl Serialize) -> Response<Body> {
+    let mut response = headers::response(line(value).into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
 /// An answer with `object`, which holds `part` of the memory budget until it is sent.
 pub(crate) fn held_response(object: &Value, part: OwnedSemaphorePermit) -> Response<Body> {
-    let body = Body::from(crate::limits::held(format!("{object}\n").into(), part));
+    let body = Body::from(crate::limits::held(line(object).into(), part));
     ([(CONTENT_TYPE, HeaderValue::from_static("application/json"))], body).into_response()
 }
 

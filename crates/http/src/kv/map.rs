@@ -236,11 +236,12 @@ pub(crate) async fn get(gateway: &Inner, address: Address, request: &Parts) -> A
     let options = ReadOptions::of(&Query::parse(&request.uri, READ_PARAMETERS)?, &request.headers)?;
     let (map, fetched, next_id) = read_map(&gateway.client, &address, options).await?;
     let object = || {
-        json!({
-            "fields": json::fields(&map.fields),
-            "context": map.context.to_string(),
-            "next_id": uuid(next_id),
-        })
+        // `json!` would copy all fields.
+        Value::from_iter([
+            ("fields", json::fields(&map.fields)),
+            ("context", map.context.to_string().into()),
+            ("next_id", uuid(next_id).into()),
+        ])
     };
     held(gateway, &address, &fetched, object).await
 }
