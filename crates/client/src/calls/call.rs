@@ -56,7 +56,7 @@ struct Call<'a> {
     attempts: Attempts,
     open: OpenAttempts<'a>,
     began_at: Instant,
-    /// Whether the request is a put whose retry stores a mark, if the cluster's level allows that.
+    /// Whether the request is a put whose retry stores a mark, if its bucket and level have marks.
     needs_mark: bool,
     /// Whether the node of the latest attempt has enough time.
     time: Time,
@@ -291,13 +291,13 @@ impl Call<'_> {
         });
         // A request for one node has no other to go to.
         let watch = (!is_named).then(|| connection.watch());
-        let is_harmless_twice = routing.retry == RetryPolicy::Read
+        let may_leave_soon = routing.retry == RetryPolicy::Read
             || self.needs_mark && view.features().level() >= Level::SAFETY;
         let mut attempt = Waiting {
             node,
             policy: routing.retry,
             choice: match routing.target {
-                Target::Partition(_) if self.attempts.count() == 1 && is_harmless_twice => {
+                Target::Partition(_) if self.attempts.count() == 1 && may_leave_soon => {
                     Choice::Fastest
                 }
                 Target::Leader(_) => Choice::Leader,

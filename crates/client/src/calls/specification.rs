@@ -322,14 +322,34 @@ fn silent_node_is_left_at_once() {
 
 #[test]
 fn put_with_a_mark_leaves_a_quiet_node() {
-    check(&[Fault::Dead], &[STRINGS], 5000, |_, it| it.longest[1] <= 35 && it.avoids_first);
+    check(&[Fault::Dead], &[STRINGS], 5000, |_, it| it.longest[1] <= 60 && it.avoids_first);
     check(&[Fault::Dead], &[UNMARKED], 5000, |_, it| it.longest[1] >= 70);
 }
 
 #[test]
-fn lossy_link_makes_few_marks() {
-    check(&[Fault::Loss], &[STRINGS], 5000, |_, it| (1..=48).contains(&it.repeated_writes));
-    check(&[Fault::Loss], &[UNMARKED], 5000, |_, it| it.repeated_writes == 0);
+fn put_is_not_repeated_while_its_first_attempt_counts_as_early() {
+    check(&[Fault::Dead, Fault::Peers], &[STRINGS], 5000, |_, it| it.longest[1] >= 50);
+}
+
+#[test]
+fn lossy_link_makes_no_marks() {
+    check(&[Fault::Loss], &[STRINGS, UNMARKED], 5000, |_, it| it.repeated_writes == 0);
+}
+
+#[test]
+fn few_puts_leave_a_quiet_node_in_ten_minutes() {
+    let (begun, mut health) = (Instant::now(), Health::default());
+    let (policy, choice) = STRINGS;
+    let mut hedges_at = |minute| {
+        let sent_at = begun + Duration::from_mins(minute);
+        let now = sent_at + Duration::from_millis(60);
+        let steps = (0..100).map(|_| {
+            let mut put = attempt("a".parse().unwrap(), policy, choice, sent_at);
+            health.decide(&mut put, Liveness::Quiet, now)
+        });
+        steps.filter(|step| matches!(step, Step::Hedge(_))).count()
+    };
+    assert_eq!([0, 9, 10].map(&mut hedges_at), [48, 0, 48]);
 }
 
 #[test]

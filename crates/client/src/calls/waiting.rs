@@ -9,8 +9,10 @@
 //! - Overdue requests add at most a tenth to the load, unless their node is *stuck*: it answers
 //!   nothing, while another node answers later requests. An overloaded node keeps answering, and in
 //!   a common stall no node does. Otherwise each hedge would make further requests overdue.
-//! - A put leaves a quiet node only if its repetition stores a mark, and only a few puts do so.
-//!   Otherwise a lossy link would fill a busy key with marks, until that key refuses retries.
+//! - Only a few puts leave a quiet node. Otherwise frequent stalls would fill a busy key with
+//!   marks, until that key refuses retries.
+//! - A put leaves no quiet or steady node before [`REPEAT_AFTER`]. Until then its first attempt may
+//!   take a timestamp without asking, and undo the write of a client that has read the repetition.
 //! - Only a request for a leader can make that leader stuck. Otherwise one slow get would send the
 //!   increments of one gateway to another replica than those of the other gateways.
 
@@ -24,11 +26,12 @@ use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
 use crate::calls::attempts::{ATTEMPT_LIMIT_MIN, RetryPolicy};
+use crate::time::estimate::REPEAT_AFTER;
 
 /// A request is overdue after this multiple of its node's usual latency, and after the minimum.
 const OVERDUE_FACTOR: u32 = 8;
 const OVERDUE_MIN: Duration = Duration::from_millis(100);
-/// The minimum for a request that any replica can take, at a node that reacts.
+/// The minimum for a request that any replica can take, at a node that counts as steady.
 const FASTEST_OVERDUE_MIN: Duration = Duration::from_millis(40);
 /// The minimum for a write, unless its node is stuck. A healthy disk can stall for longer than
 /// [`OVERDUE_MIN`], and a repeated put makes its key larger for a while.
@@ -108,7 +111,7 @@ impl Work {
 /// The reason why an attempt has gone to its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Choice {
-    /// It is the first attempt of a get, or of a put whose copies count as one value. Each home
+    /// It is the first attempt of a get, or of a plain put with the level `safety`. Each home
     /// replica would do.
     Fastest,
     Leader,
@@ -227,6 +230,10 @@ impl Waiting {
             return if now < at { Step::Wait(Some(at)) } else { Step::Hedge(Cause::Failed) };
         }
         let work = Work::of(self.policy);
+        let repeat_after = self.sent_at + REPEAT_AFTER + self.transfer();
+        if work == Work::Write && now < repeat_after {
+            return Step::Wait(Some(repeat_after));
+        }
         let due_at =
             |least| self.sent_at + (usual * OVERDUE_FACTOR).max(least) + self.extra() + slack();
         let leaves_soon = self.choice == Choice::Fastest && liveness == Liveness::Steady;
@@ -237,8 +244,6 @@ impl Waiting {
             return Step::Wait(Some(soonest));
         } else if work == Work::Read {
             Cause::Quiet
-        } else if waited < self.transfer() {
-            return Step::Wait(Some(self.sent_at + self.transfer()));
         } else if doubts.pays_for_quiet_put(now) {
             // No request stays to see the node fall silent. Without a penalty, it would get all
             // requests again at its return, while it still works off its backlog.

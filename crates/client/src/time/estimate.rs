@@ -13,7 +13,7 @@ use crate::calls::request::Target;
 use crate::inner::Inner;
 
 /// A call whose attempt may still be on its way ends no sooner than this after it was first sent.
-const REPEAT_AFTER: Duration = Duration::from_millis(50);
+pub(crate) const REPEAT_AFTER: Duration = Duration::from_millis(50);
 
 /// The most that far replicas add to this. Nodes look for a repetition 1 s before that moment.
 const FAR_MAX: Duration = Duration::from_millis(750);

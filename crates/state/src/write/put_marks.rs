@@ -12,16 +12,18 @@ use crate::{
     put_mark::{self, name_of, name_of_read},
 };
 
-/// Whether the put adds marks. In an `lww` bucket, a copy may have discarded a version that no
-/// writer has read, so only a later timestamp may remove it.
-fn adds_marks(put: &Put, facts: &Facts) -> bool {
-    put.repetition.is_some() && facts.conflict == Conflict::Siblings
+impl Put {
+    /// Whether the put adds marks. In an `lww` bucket, a copy may have discarded a version that no
+    /// writer has read, so only a later timestamp may remove it.
+    pub fn adds_marks(&self, facts: &Facts) -> bool {
+        self.repetition.is_some() && facts.conflict == Conflict::Siblings
+    }
 }
 
 /// The name of the put's copy, if it may replace what the first attempt has not read.
 pub(super) fn read_name(put: &Put, facts: &Facts) -> Option<u64> {
     let may_differ = put.repetition == Some(Repetition::Resumed) && !put.seen.is_empty();
-    (may_differ && adds_marks(put, facts)).then(|| name_of_read(put.version.put_id, &put.seen))
+    (may_differ && put.adds_marks(facts)).then(|| name_of_read(put.version.put_id, &put.seen))
 }
 
 /// The put's own marks: those that the state has, or new ones for a repetition.
@@ -30,7 +32,7 @@ pub(super) fn own(state: &State, put: &Put, facts: &Facts) -> Result<Vec<PutMark
     for name in [name_of(put.version.put_id)].into_iter().chain(read_name(put, facts)) {
         if let Some(found) = PutMark::all_in(state.context()).find(|mark| mark.name() == name) {
             own.push(found);
-        } else if adds_marks(put, facts) {
+        } else if put.adds_marks(facts) {
             if PutMark::all_in(state.context()).count() >= PUT_MARKS_MAX {
                 return Err(Refusal::MarkLimit { limit: PUT_MARKS_MAX });
             }

@@ -160,7 +160,7 @@ async fn longest_wait_in_a_pause(level: Level) -> Duration {
 fn put_leaves_a_quiet_node_only_with_marks() {
     let with_marks = simulate(longest_wait_in_a_pause(Level::LATEST));
     let without = simulate(longest_wait_in_a_pause(Level::FLOOR));
-    assert!(with_marks <= Duration::from_millis(50), "{with_marks:?}");
+    assert!(with_marks <= Duration::from_millis(70), "{with_marks:?}");
     assert!(without >= Duration::from_millis(75), "{without:?}");
 }
 

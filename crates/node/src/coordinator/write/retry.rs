@@ -79,6 +79,7 @@ pub(super) async fn find_earlier_attempts(
     let mut asked = BTreeSet::from([me]);
     // The third leader of a conditional write does not wait for the first one again.
     let is_hurried = is_conditional && tried.is_some_and(|it| it.len() > 1);
+    let adds_marks = matches!(&*new.operation, Operation::Put(put) if put.adds_marks(&new.facts));
     loop {
         let nodes = witnesses.drain(..).chain(writers.possible.iter().copied());
         for node in nodes.filter(|it| asked.insert(*it)) {
@@ -92,13 +93,10 @@ pub(super) async fn find_earlier_attempts(
             } else {
                 timeout
             };
-            let hurried_from = match &*new.operation {
-                // An uncertain condition may end as unknown, so it is worth the whole wait.
-                _ if is_conditional => None,
-                // The mark of this attempt covers the copy that the node may have.
-                Operation::Put(put) if is_left && put.repetition.is_some() => Some(Liveness::Quiet),
-                _ => Some(Liveness::Silent),
-            };
+            // The mark of this attempt covers the copy that the node may have.
+            let liveness = if is_left && adds_marks { Liveness::Quiet } else { Liveness::Silent };
+            // An uncertain condition may end as unknown, so it is worth the whole wait.
+            let hurried_from = (!is_conditional).then_some(liveness);
             let answer = lookup(core, node, frame.clone(), hurried_from, timeout);
             answers.push(answer.map(move |it| (node, it)));
         }
