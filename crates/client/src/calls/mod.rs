@@ -15,5 +15,5 @@ mod scope;
 mod specification;
 pub(crate) mod trace;
 pub(crate) mod turn;
-mod waiting;
+pub(crate) mod waiting;
 pub(crate) mod write;

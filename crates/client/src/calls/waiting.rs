@@ -26,7 +26,9 @@ use dynkv_ring::NodeId;
 use tokio::time::Instant;
 
 use crate::calls::attempts::{ATTEMPT_LIMIT_MIN, RetryPolicy};
-use crate::time::estimate::REPEAT_AFTER;
+
+/// A call whose attempt may still be on its way ends no sooner than this after it was first sent.
+pub(crate) const REPEAT_AFTER: Duration = Duration::from_millis(50);
 
 /// A request is overdue after this multiple of its node's usual latency, and after the minimum.
 const OVERDUE_FACTOR: u32 = 8;

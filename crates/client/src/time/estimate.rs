@@ -10,12 +10,11 @@ use dynkv_ring::PartitionId;
 use tokio::time::Instant;
 
 use crate::calls::request::Target;
+use crate::calls::waiting::REPEAT_AFTER;
 use crate::inner::Inner;
 
-/// A call whose attempt may still be on its way ends no sooner than this after it was first sent.
-pub(crate) const REPEAT_AFTER: Duration = Duration::from_millis(50);
-
-/// The most that far replicas add to this. Nodes look for a repetition 1 s before that moment.
+/// The most that far replicas add to [`REPEAT_AFTER`]. Nodes look for a repetition 1 s before that
+/// moment.
 const FAR_MAX: Duration = Duration::from_millis(750);
 
 /// A slower answer is not used: deadlines that count from it would be too early.
