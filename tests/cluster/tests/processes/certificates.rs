@@ -1,6 +1,6 @@
 //! Renewals and revocations while a cluster serves, as `docs/credentials.md` describes them.
 
-use std::{fs, process::Command};
+use std::{fs, process::Command, thread};
 
 use dynkv_client::{Client, ClusterFile};
 use dynkv_net::certs::hosts_of;
@@ -9,6 +9,7 @@ use dynkv_tests::{
     wait::eventually,
 };
 use serde_json::Value;
+use tokio::sync::oneshot;
 
 use crate::{DYN, fleet::Fleet, survival::runtime};
 
@@ -46,8 +47,11 @@ fn new_ca_and_new_certificates_need_no_restart() {
     assert_eq!((expiry("certificate_expires"), expiry("ca_expires")), (Some(729), Some(3649)));
     let boots: Vec<Value> = (0..3).map(|node| node_status(&fleet, node)["boot"].clone()).collect();
     fleet.run(&["cert", "ca", "--cluster", "fleet", "--dir", &fleet.text("ca2")]).ok();
-    // The holder of a leaked key renews nothing, and keeps its connections open.
-    let thief_runtime = runtime();
+    // The holder of a leaked key renews nothing, and keeps its connections open. They would time
+    // out if no thread ran their pings between its reads.
+    let (pinging, (_stop, stopped)) = (runtime(), oneshot::channel::<()>());
+    let thief_runtime = pinging.handle().clone();
+    thread::spawn(move || pinging.block_on(stopped));
     let first = ClusterFile::load(&first_file).unwrap();
     let thief = thief_runtime.block_on(Client::connect(&first)).unwrap();
     let thief_reads = || thief_runtime.block_on(async { thief.get("b", "k").await }).is_ok();
