@@ -425,8 +425,8 @@ mod tests {
         assert!(!may(&mut health, ms(9000), ms(0)));
         (0..10_000)
             .for_each(|n| health.answered(node(1), Work::Read, ms(1), now + n * SAMPLE_PERIOD));
-        assert!(!may(&mut health, ms(39), ms(0)));
-        assert_eq!((0..100).filter(|_| may(&mut health, ms(40), ms(0))).count(), 20);
+        assert!(!may(&mut health, ms(99), ms(0)));
+        assert_eq!((0..100).filter(|_| may(&mut health, ms(100), ms(0))).count(), 20);
     }
 
     #[test]

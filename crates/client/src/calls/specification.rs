@@ -328,7 +328,7 @@ fn put_with_a_mark_leaves_a_quiet_node() {
 
 #[test]
 fn put_is_not_repeated_while_its_first_attempt_counts_as_early() {
-    check(&[Fault::Dead, Fault::Peers], &[STRINGS], 5000, |_, it| it.longest[1] >= 50);
+    check(&[Fault::Dead], &[STRINGS], 5000, |_, it| it.longest[1] >= 50);
 }
 
 #[test]
@@ -365,11 +365,6 @@ fn stuck_node_is_emptied_beyond_the_budget() {
     check(&[Fault::Peers, Fault::Freeze], &[STRINGS, UNMARKED, HASHES], 5000, |kind, it| {
         it.longest[0] <= 125 && it.longest[1] <= 175 && it.hedges > 100 && has_moved_once(kind, it)
     });
-}
-
-#[test]
-fn node_without_peers_is_left_soon() {
-    check(&[Fault::Peers], &[STRINGS], 5000, |_, it| it.longest.iter().all(|wait| *wait <= 60));
 }
 
 #[test]

@@ -11,8 +11,8 @@
 //!   a common stall no node does. Otherwise each hedge would make further requests overdue.
 //! - Only a few puts leave a quiet node. Otherwise frequent stalls would fill a busy key with
 //!   marks, until that key refuses retries.
-//! - A put leaves no quiet or steady node before [`REPEAT_AFTER`]. Until then its first attempt may
-//!   take a timestamp without asking, and undo the write of a client that has read the repetition.
+//! - A put leaves no quiet node before [`REPEAT_AFTER`]. Until then its first attempt may take a
+//!   timestamp without asking, and undo the write of a client that has read the repetition.
 //! - Only a request for a leader can make that leader stuck. Otherwise one slow get would send the
 //!   increments of one gateway to another replica than those of the other gateways.
 
@@ -33,8 +33,6 @@ pub(crate) const REPEAT_AFTER: Duration = Duration::from_millis(50);
 /// A request is overdue after this multiple of its node's usual latency, and after the minimum.
 const OVERDUE_FACTOR: u32 = 8;
 const OVERDUE_MIN: Duration = Duration::from_millis(100);
-/// The minimum for a request that any replica can take, at a node that counts as steady.
-const FASTEST_OVERDUE_MIN: Duration = Duration::from_millis(40);
 /// The minimum for a write, unless its node is stuck. A healthy disk can stall for longer than
 /// [`OVERDUE_MIN`], and a repeated put makes its key larger for a while.
 const WRITE_OVERDUE_MIN: Duration = Duration::from_millis(150);
@@ -238,8 +236,7 @@ impl Waiting {
         }
         let due_at =
             |least| self.sent_at + (usual * OVERDUE_FACTOR).max(least) + self.extra() + slack();
-        let leaves_soon = self.choice == Choice::Fastest && liveness == Liveness::Steady;
-        let soonest = due_at(if leaves_soon { FASTEST_OVERDUE_MIN } else { OVERDUE_MIN });
+        let soonest = due_at(OVERDUE_MIN);
         let cause = if now >= soonest {
             Cause::Overdue
         } else if liveness != Liveness::Quiet || self.choice != Choice::Fastest {

@@ -142,6 +142,10 @@ fn copies_return_until_the_level_is_enabled() {
 /// The longest wait of ten puts that begin with the pause of a host, for each of the hosts.
 async fn longest_wait_in_a_pause(level: Level) -> Duration {
     let (world, client) = start(1, 3, level).await;
+    // A request leaves a quiet node only for a connected one. Counters go to all leaders.
+    for number in 0..20 {
+        client.count("views", number.to_string(), 1).await.unwrap();
+    }
     let mut longest = Duration::ZERO;
     for host in 0..3 {
         let put = |number| client.put("plain", format!("{host}-{number}"), "first").into_future();
@@ -160,8 +164,9 @@ async fn longest_wait_in_a_pause(level: Level) -> Duration {
 fn put_leaves_a_quiet_node_only_with_marks() {
     let with_marks = simulate(longest_wait_in_a_pause(Level::LATEST));
     let without = simulate(longest_wait_in_a_pause(Level::FLOOR));
-    assert!(with_marks <= Duration::from_millis(70), "{with_marks:?}");
-    assert!(without >= Duration::from_millis(75), "{without:?}");
+    // The client waits for 50 ms. An idle coordinator then needs 30 ms to find the host quiet.
+    let limit = Duration::from_millis(50 + 30 + 10);
+    assert!(with_marks <= limit && without > limit, "{with_marks:?} {without:?}");
 }
 
 #[test]
