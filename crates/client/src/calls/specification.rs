@@ -328,7 +328,7 @@ fn put_with_a_mark_leaves_a_quiet_node() {
 
 #[test]
 fn put_is_not_repeated_while_its_first_attempt_counts_as_early() {
-    check(&[Fault::Dead], &[STRINGS], 5000, |_, it| it.longest[1] >= 50);
+    check(&[Fault::Dead, Fault::Peers], &[STRINGS], 5000, |_, it| it.longest[1] >= 50);
 }
 
 #[test]

@@ -139,8 +139,9 @@ fn copies_return_until_the_level_is_enabled() {
     assert!(!simulate(returned_values(1, 3, Level::FLOOR, Fault::Cut)).is_empty());
 }
 
-/// The longest wait of ten puts that begin with the pause of a host, for each of the hosts.
-async fn longest_wait_in_a_pause(level: Level) -> Duration {
+/// The longest wait of ten puts that begin with the pause of a host, for each of the hosts. So many
+/// `counters` are changed beside them.
+async fn longest_wait_in_a_pause(level: Level, counters: usize) -> Duration {
     let (world, client) = start(1, 3, level).await;
     // A request leaves a quiet node only for a connected one. Counters go to all leaders.
     for number in 0..20 {
@@ -152,8 +153,12 @@ async fn longest_wait_in_a_pause(level: Level) -> Duration {
         put(0).await.unwrap();
         set_fault(&world, host, Fault::Pause, true);
         let begun = Instant::now();
-        assert!(join_all((1..=10).map(put)).await.iter().all(Result::is_ok));
-        longest = longest.max(begun.elapsed());
+        let puts = async {
+            assert!(join_all((1..=10).map(put)).await.iter().all(Result::is_ok));
+            longest = longest.max(begun.elapsed());
+        };
+        let count = |number: usize| client.count("views", number.to_string(), 1).into_future();
+        tokio::join!(puts, join_all((0..counters).map(count)));
         set_fault(&world, host, Fault::Pause, false);
         sleep(20 * SECOND).await;
     }
@@ -162,8 +167,16 @@ async fn longest_wait_in_a_pause(level: Level) -> Duration {
 
 #[test]
 fn put_leaves_a_quiet_node_only_with_marks() {
-    let with_marks = simulate(longest_wait_in_a_pause(Level::LATEST));
-    let without = simulate(longest_wait_in_a_pause(Level::FLOOR));
+    let with_marks = simulate(longest_wait_in_a_pause(Level::LATEST, 20));
+    let without = simulate(longest_wait_in_a_pause(Level::FLOOR, 20));
+    assert!(with_marks <= Duration::from_millis(70), "{with_marks:?}");
+    assert!(without >= Duration::from_millis(75), "{without:?}");
+}
+
+#[test]
+fn put_leaves_a_quiet_node_of_an_idle_cluster() {
+    let with_marks = simulate(longest_wait_in_a_pause(Level::LATEST, 0));
+    let without = simulate(longest_wait_in_a_pause(Level::FLOOR, 0));
     // The client waits for 50 ms. An idle coordinator then needs 30 ms to find the host quiet.
     let limit = Duration::from_millis(50 + 30 + 10);
     assert!(with_marks <= limit && without > limit, "{with_marks:?} {without:?}");
