@@ -90,6 +90,7 @@ const UNMARKED: Kind = (RetryPolicy::Put, Choice::Other);
 const HASHES: Kind = (RetryPolicy::Put, Choice::Leader);
 const COUNTERS: Kind = (RetryPolicy::AtMostOnce, Choice::Leader);
 const CONDITIONS: Kind = (RetryPolicy::Promised, Choice::Leader);
+const TURNS: Kind = (RetryPolicy::Turn, Choice::Leader);
 const KINDS: [Kind; 5] = [STRINGS, UNMARKED, HASHES, COUNTERS, CONDITIONS];
 
 pub(super) fn attempt(node: NodeId, policy: RetryPolicy, choice: Choice, at: Instant) -> Waiting {
@@ -372,6 +373,18 @@ fn short_stall_or_slow_get_moves_no_leader() {
     check(&[Fault::Stall(65), Fault::Loss, Fault::SlowKey], &KINDS, 5000, |_, it| {
         it.longest[0] <= 105 && it.longest[1] <= 75 && it.unknown == 0 && it.leaders_left == 0
     });
+}
+
+#[test]
+fn long_queue_of_turns_leaves_only_a_leader_that_has_failed() {
+    let sent_at = Instant::now();
+    let (policy, choice) = TURNS;
+    let step = |liveness| {
+        let mut turn = attempt("a".parse().unwrap(), policy, choice, sent_at);
+        Health::default().decide(&mut turn, liveness, sent_at + Duration::from_secs(1))
+    };
+    assert_eq!(step(Liveness::Quiet), Step::Wait(None));
+    assert_eq!([Liveness::Faltering, Liveness::Silent].map(step), [Step::Abandon; 2]);
 }
 
 #[test]

@@ -66,8 +66,8 @@ const CONDITION_WAIT: Duration = Duration::from_millis(50);
 /// It then waits until this time after its beginning for the answer of that leader.
 pub(crate) const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The request for a turn leaves a quiet leader after this time, because its write may have to wait
-/// there again. It stays with a steady leader, whose queue may be long.
+/// The request for a turn leaves a leader that is silent or falters after this time. It stays with
+/// a quiet one: in a long queue it has always waited so long, and each stall would move the leader.
 const TURN_WAIT: Duration = SILENT_MIN;
 
 /// A write that cannot be repeated waits for a node that is gone or falters until these times after
@@ -201,7 +201,7 @@ impl Waiting {
             RetryPolicy::Promised if facts.liveness >= Liveness::Faltering => {
                 abandon_at(self.sent_at + CONDITION_WAIT)
             }
-            RetryPolicy::Turn if facts.liveness >= Liveness::Quiet => {
+            RetryPolicy::Turn if facts.liveness >= Liveness::Faltering => {
                 abandon_at(self.sent_at + TURN_WAIT + 4 * self.farthest + slack())
             }
             RetryPolicy::AtMostOnce if facts.liveness == Liveness::Gone => give_up(Duration::ZERO),
