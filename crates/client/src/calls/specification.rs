@@ -354,6 +354,19 @@ fn few_puts_leave_a_quiet_node_in_ten_minutes() {
 }
 
 #[test]
+fn put_stays_at_a_quiet_node_if_another_one_is_far() {
+    let sent_at = Instant::now();
+    let (policy, choice) = STRINGS;
+    let leaves = |farthest_ms| {
+        let mut put = attempt("a".parse().unwrap(), policy, choice, sent_at);
+        put.farthest = Duration::from_millis(farthest_ms);
+        let now = sent_at + Duration::from_millis(70);
+        matches!(Health::default().decide(&mut put, Liveness::Quiet, now), Step::Hedge(_))
+    };
+    assert_eq!([0, 10, 80].map(leaves), [true, false, false]);
+}
+
+#[test]
 fn starved_node_is_left() {
     check(&[Fault::Starve], &KINDS, 5000, |kind, it| {
         it.longest[0] <= 35 && it.longest[1] <= 220 && it.unknown <= 15 && has_moved_once(kind, it)

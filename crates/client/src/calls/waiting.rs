@@ -13,6 +13,8 @@
 //!   marks, until that key refuses retries.
 //! - A put leaves no quiet node before [`REPEAT_AFTER`]. Until then its first attempt may take a
 //!   timestamp without asking, and undo the write of a client that has read the repetition.
+//! - A put leaves no quiet node if another node is far. Its repetition would ask that node, and so
+//!   take longer than most stalls.
 //! - Only a request for a leader can make that leader stuck. Otherwise one slow get would send the
 //!   increments of one gateway to another replica than those of the other gateways.
 
@@ -243,7 +245,7 @@ impl Waiting {
             return Step::Wait(Some(soonest));
         } else if work == Work::Read {
             Cause::Quiet
-        } else if doubts.pays_for_quiet_put(now) {
+        } else if self.farthest.is_zero() && doubts.pays_for_quiet_put(now) {
             // No request stays to see the node fall silent. Without a penalty, it would get all
             // requests again at its return, while it still works off its backlog.
             return Step::Hedge(Cause::Overdue);
