@@ -20,8 +20,8 @@ Redis port and over HTTP, a put reads its key first.
 
 | | a put is acknowledged by | a get is answered by |
 |---|---|---|
-| dynkv, default | 2 of 3 nodes, 1 of them fsynced | 2 of 3 nodes |
-| dynkv, dw 2 | 2 of 3 nodes, both fsynced | the same |
+| dynkv, dw 1 | 2 of 3 nodes, 1 of them fsynced | 2 of 3 nodes |
+| dynkv, dw 2, the default | 2 of 3 nodes, both fsynced | the same |
 | etcd | a majority, fsynced (Raft) | the leader, after asking a majority |
 | Valkey or Redis, fsync everysec | 2 of 3 nodes, in memory | the primary alone |
 | Valkey or Redis, fsync always | 2 of 3 nodes, fsynced on the primary | the same |"""
