@@ -1,5 +1,5 @@
-# Sourced by the other shell scripts. It gives them a temporary folder, ways to measure, and a
-# cluster of processes on loopback, which nodes.py runs.
+# Sourced by the other shell scripts. It gives them a temporary folder, and a cluster of processes
+# on loopback, which nodes.py runs.
 #
 # Environment:
 #   DYN      the binary; built by ops/package/compile if unset
@@ -26,8 +26,6 @@ trap 'exit 130' INT TERM
 
 DYN=${DYN:-$("$(dirname "${BASH_SOURCE[0]}")/../package/compile")}
 
-now_ms() { date +%s%3N; }
-
 # ask REQUEST...: passes a request to nodes.py, and puts the words of its answer into `answer`. It
 # does not work in a subshell.
 ask() {
@@ -44,12 +42,3 @@ found_cluster() {
     ask found "$1"
     export DYN_CLUSTER="$dir/admin.toml"
 }
-
-# start_node NUMBER: starts a node, for the first time or again, and waits until it listens.
-start_node() { ask start "n$1"; }
-
-# stop_node NUMBER SIGNAL
-stop_node() { ask stop "n$1" "$2"; }
-
-# metric NODE NAME: one figure of `dyn metrics`; empty if the node does not answer.
-metric() { ("$DYN" metrics "n$1" 2>/dev/null || true) | awk -v name="dynkv_$2" '$1 == name { print $2 }'; }

@@ -14,10 +14,9 @@ WARM_UP_MAX_S = 60
 
 @dataclass
 class Cost:
-    """The CPU time of one request in µs, and the requests in a second."""
+    """The servers' CPU time for one request in µs, and the requests in a second."""
 
     servers: float
-    generator: float
     rate: float
 
 
@@ -48,11 +47,11 @@ def wrk(
             elif len(marks) < 2 and int(line) >= WARM_UP:
                 if not marks or time.monotonic() >= marks[0][0] + seconds:
                     servers = sum(map(cpu_s, pids))
-                    marks.append((time.monotonic(), int(line), servers, cpu_s(load.pid)))
+                    marks.append((time.monotonic(), int(line), servers))
                     at_both_ends()
                 if len(marks) == 2:
                     load.send_signal(signal.SIGINT)
     if len(marks) < 2 or "Non-2xx" in output or "Socket errors" in output:
         raise RuntimeError(f"not all requests have succeeded:\n{output}")
-    taken, count, servers, generator = (end - begin for begin, end in zip(*marks))
-    return Cost(servers / count * 1e6, generator / count * 1e6, count / taken)
+    taken, count, servers = (end - begin for begin, end in zip(*marks))
+    return Cost(servers / count * 1e6, count / taken)

@@ -202,16 +202,10 @@ def serve(dyn: str, folder: str, *options: str) -> None:
             match line.split():
                 case ["found", count]:
                     nodes.start_cluster(int(count))
-                case ["start", node]:
-                    nodes.start(node)
-                case ["stop", node, how]:
-                    nodes.stop(node, signal.Signals[f"SIG{how}"])
                 case ["event", node, name]:
                     answer = nodes.event(node, name).get(name, "")
                 case ["pids"]:
                     answer = " ".join(str(process.pid) for process in nodes.processes.values())
-                case ["seeds"]:
-                    answer = nodes.seeds()
                 case _:
                     sys.exit(f"nodes.py has no request {line.strip()!r}")
             print(answer, flush=True)
