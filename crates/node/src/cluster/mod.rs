@@ -4,6 +4,7 @@
 mod addresses;
 mod founding;
 pub(crate) mod neighbours;
+pub(crate) mod notes;
 pub(crate) mod removed;
 mod serving;
 mod state;

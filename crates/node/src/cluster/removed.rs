@@ -4,12 +4,17 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use bytes::Bytes;
 use dynkv_proto::{Holder, Removals, Split, Warning, WarningKind};
 use dynkv_ring::{Change, Entry, History, NodeId};
+use dynkv_store::{Apply, Durability, Space, Storage};
 use dynkv_vclock::HybridTime;
 use tokio::time::Instant;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, notes};
+
+/// The key of the note of [`Removed::heard`].
+const HEARD: Bytes = Bytes::from_static(b"removed-heard");
 
 /// A split is reported for this long after the other side has last answered.
 const SPLIT_REPORTED: Duration = Duration::from_secs(30);
@@ -22,8 +27,7 @@ pub(crate) fn is_join_of(entry: &Entry, node: NodeId) -> bool {
     matches!(entry.change(), Change::Join(new) | Change::Replace { new, .. } if new.id == node)
 }
 
-/// What this run knows of removed nodes.
-#[derive(Default)]
+/// What this node knows of removed nodes.
 pub(super) struct Removed {
     /// The removals of all histories that this node has taken, also if they are not stored yet.
     pub(super) taken: Removals,
@@ -33,8 +37,8 @@ pub(super) struct Removed {
 }
 
 impl Removed {
-    pub(super) fn new(history: &History) -> Removed {
-        Removed { taken: Removals::fold(history), ..Removed::default() }
+    pub(super) fn load(storage: &dyn Storage, history: &History) -> Removed {
+        Removed { taken: Removals::fold(history), heard: notes::load(storage, &HEARD), split: None }
     }
 }
 
@@ -58,6 +62,17 @@ impl Cluster {
             heard.extend(taken.nodes().into_iter().filter(|it| {
                 ms(it).zip(ms(&node)).is_some_and(|(a, b)| a.abs_diff(b) <= TOGETHER_MS)
             }));
+            self.store_heard(notes::encode(heard));
+        }
+    }
+
+    fn store_heard(&self, note: Bytes) {
+        let apply: Apply = Box::new(move |tx| {
+            tx.put(Space::Meta, HEARD, note);
+            Box::new(|_| {})
+        });
+        if let Err(error) = self.storage.submit(Durability::Disk, apply) {
+            tracing::warn!(%error, "the removed nodes that have run were not noted on the disk");
         }
     }
 

@@ -95,8 +95,8 @@ impl Cluster {
         let cluster = Cluster {
             name,
             knows,
+            removed: Mutex::new(Removed::load(&*storage, &view.history)),
             storage,
-            removed: Mutex::new(Removed::new(&view.history)),
             view: RwLock::new(Arc::new(view)),
             partitions,
             addresses,

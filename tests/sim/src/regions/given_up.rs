@@ -244,6 +244,11 @@ pub fn living_region_is_removed(seed: u64) -> Verdict {
         check(records(&stage.world, 0) == 0, "records of removed nodes have arrived")?;
         let nodes = WEST.into_iter().chain(has_joined.then_some(7));
         let nodes = Vec::from_iter(nodes.map(|node| stage.world.hosts[node].id));
+        for node in EAST {
+            stage.world.crash(node);
+            stage.world.start(node);
+        }
+        sleep(SETTLE).await;
         let text = stage.problem(0, "stranded").await.unwrap_or_default();
         check(nodes.iter().all(|it| text.contains(it.as_str())), format!("diag says {text:?}"))?;
         let disks = nodes.into_iter().map(|node| Holder { node, disk: Holder::FIRST_DISK });

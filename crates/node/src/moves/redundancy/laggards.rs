@@ -20,11 +20,10 @@ use dynkv_ring::{NodeId, PartitionId};
 use dynkv_store::{Space, write_durably};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::sleep;
 
 use crate::{
-    cluster::View,
+    cluster::{View, notes},
     core::Core,
     placement::{
         has_its_disk, holder, is_up,
@@ -49,8 +48,8 @@ pub(crate) struct Laggards {
 
 impl Laggards {
     pub(crate) fn load(core: Arc<Core>) -> Laggards {
-        let passed = Mutex::new(load(&core, &PASSED));
-        let caught_up = Mutex::new(load(&core, &CAUGHT_UP));
+        let passed = Mutex::new(notes::load(&*core.replica.storage, &PASSED));
+        let caught_up = Mutex::new(notes::load(&*core.replica.storage, &CAUGHT_UP));
         Laggards { core, passed, caught_up }
     }
 
@@ -193,27 +192,15 @@ impl Laggards {
             let mut passed = self.passed.lock();
             passed.retain(|node, _| view.membership.member(node).is_some());
             passed.extend(news);
-            encode(&*passed)
+            notes::encode(&*passed)
         };
-        let caught_up = encode(&*self.caught_up.lock());
+        let caught_up = notes::encode(&*self.caught_up.lock());
         let note =
             vec![(Space::Meta, PASSED, Some(passed)), (Space::Meta, CAUGHT_UP, Some(caught_up))];
         if let Err(error) = write_durably(&*self.core.replica.storage, note).await {
             tracing::warn!(%error, "the members that have caught up were not noted on the disk");
         }
     }
-}
-
-/// An unreadable note counts as empty: the members are then asked again.
-fn load<T: DeserializeOwned + Default>(core: &Core, key: &[u8]) -> T {
-    let stored = core.replica.storage.get(Space::Meta, key).ok().flatten();
-    stored.and_then(|bytes| ciborium::from_reader(&bytes[..]).ok()).unwrap_or_default()
-}
-
-fn encode(note: &impl Serialize) -> Bytes {
-    let mut bytes = Vec::new();
-    ciborium::into_writer(note, &mut bytes).expect("writing to memory does not fail");
-    bytes.into()
 }
 
 /// Whether each configuration has as many replicas, on as many hosts, as the ring plans.
