@@ -48,6 +48,8 @@ pub struct ToWrite {
     pub permit: Option<Arc<WritePermit>>,
     /// The latest timestamp that the client has read.
     pub seen_time: HybridTime,
+    /// The timestamp that its turn has drawn for it. So a late write outranks no later one.
+    pub turn_time: Option<HybridTime>,
     /// The time for its timestamp, taken before the attempt was found not to be late.
     pub wall_ms: u64,
     /// The moments of an attempt that has looked too early to ask for its repetition.
@@ -68,6 +70,7 @@ impl ToWrite {
             attempt,
             permit: None,
             seen_time: HybridTime::MIN,
+            turn_time: None,
             wall_ms: 0,
             early_for: None,
             bases: Vec::new(),
@@ -394,14 +397,14 @@ impl Writer for LocalWriter<'_> {
 
     fn time_after(&mut self, stored: HybridTime) -> HybridTime {
         let LocalWriter { replica, request, .. } = self;
+        if let Some(time) = request.turn_time {
+            return time;
+        }
         // The new version must also be later than those that it replaces on other replicas.
         let latest = stored.max(request.seen_time);
-        // The write of a turn replaces only what its read has shown.
-        let replaced =
-            if request.operation.if_tag().is_some() { latest } else { request.seen_time };
         match request.permit.as_ref().and_then(|permit| permit.ballot) {
             // With its ballot's time, a write that has lost its promises cannot beat the winner.
-            Some((time, _)) if time > replaced => time,
+            Some((time, _)) if time > latest => time,
             _ => replica.time_after(latest, request.wall_ms),
         }
     }

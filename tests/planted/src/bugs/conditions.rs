@@ -68,7 +68,7 @@ bugs! {
     /// A conditional write gets its timestamp when it is written, not from its ballot.
     TimeAfterBallot {
         "replica/write.rs":
-            "Some((time, _)) if time > replaced" =>
+            "Some((time, _)) if time > latest" =>
             "Some(_) if $on => replica.time_after(latest, replica.env.wall_ms()), $old",
     }
 

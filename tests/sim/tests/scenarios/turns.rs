@@ -257,6 +257,23 @@ fn late_lifetime_replaces_no_later_one() {
     });
 }
 
+/// A busy map takes changes only without an id, and so with a timestamp of their leader.
+#[test]
+fn late_assignment_loses_against_a_later_one() {
+    simulate(async {
+        let Cluster { world, one, other, homes } = start(1).await;
+        let late = try_turn(&one, false).await.unwrap();
+        world.set_paused(homes[0], true);
+        let read = try_turn(&other, false).await.unwrap();
+        change(&other, &read).assign("user", "later").await.unwrap();
+        world.set_paused(homes[0], false);
+        sleep(SECOND / 10).await;
+        change(&one, &late).assign("user", "late").await.unwrap();
+        let map = decided(&one).await.map().unwrap();
+        assert_eq!(map.fields["user"].value().unwrap(), "later");
+    });
+}
+
 #[test]
 fn late_delete_spares_the_next_holder_of_a_lock() {
     simulate(async {

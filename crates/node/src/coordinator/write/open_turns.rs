@@ -33,6 +33,8 @@ pub(super) struct Turn {
     /// The context and the latest timestamp of the state that was read.
     pub(super) seen: CausalContext<Actor>,
     pub(super) seen_time: HybridTime,
+    /// The timestamp of its write.
+    pub(super) time: HybridTime,
     pub(super) is_absent: bool,
     /// The earliest expiry of the versions that the read has shown.
     pub(super) expires_ms: Option<u64>,

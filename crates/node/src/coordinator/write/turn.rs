@@ -142,7 +142,7 @@ async fn read(
             }
             None => (read_blindly(core, context, &mut write).await?, None),
         };
-        let mut turn = Box::new(Turn::new(context, &write, &merged, promisers, state_bytes));
+        let mut turn = Turn::new(core, context, &write, &merged, promisers, state_bytes);
         let ballot = turn.promisers.as_ref().map(|promisers| promisers.ballot);
         let now_ms = if merged.state.has_expiry() { write.new.facts.now_ms() } else { 0 };
         let view = context.view.digest;
@@ -202,33 +202,39 @@ async fn store(
 
 impl Turn {
     fn new(
+        core: &Core,
         context: &Context,
         write: &Write,
         merged: &MergedRead,
         promisers: Option<Promisers>,
         state_bytes: usize,
-    ) -> Turn {
+    ) -> Box<Turn> {
         let facts = &write.new.facts;
         let visible = || merged.state.visible_at(facts.now_ms()).map(|(_, version)| version);
         let lacks_holders = |promisers: &Promisers| {
             let holders = merged.holders().filter(|home| promisers.homes.contains(home));
             holders.count() < promisers.needed.into()
         };
-        Turn {
+        let seen_time = merged.state.latest_time();
+        // With its ballot's time, a write that has lost its promises cannot beat the winner.
+        let ballot = promisers.as_ref().map(|it| it.ballot.0).filter(|time| *time > seen_time);
+        let draw = || core.replica.time_after(seen_time, core.dating_ms(facts.now));
+        Box::new(Turn {
             epoch: context.members.epoch,
             needs_write: promisers.as_ref().is_some_and(lacks_holders),
             promisers,
             is_second_choice: write.is_second_choice,
             state_bytes,
             seen: merged.state.context().clone(),
-            seen_time: merged.state.latest_time(),
+            seen_time,
+            time: ballot.unwrap_or_else(draw),
             is_absent: visible().next().is_none(),
             expires_ms: visible().filter_map(Version::expires_ms).min(),
             now: facts.now,
             merged: facts.merged,
             homes_read: context.homes_read,
             bases: Vec::new(),
-        }
+        })
     }
 
     /// Takes the turn that a write names, and gives the write all that its read has found out.
@@ -257,7 +263,7 @@ impl Turn {
         write.is_second_choice = turn.is_second_choice;
         let new = &mut write.new;
         new.seen_time = turn.seen_time;
-        new.wall_ms = core.dating_ms(turn.now);
+        new.turn_time = Some(turn.time);
         new.facts.now = turn.now;
         new.facts.merged = turn.merged;
         new.facts.merged_at_ms = core.passed_ms();
