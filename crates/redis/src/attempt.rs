@@ -2,6 +2,8 @@
 
 use std::sync::LazyLock;
 
+use dynkv_client::Fetched;
+
 use crate::found::Found;
 use crate::job::{Job, check_after_read, operations};
 use crate::operation::Operation;
@@ -16,9 +18,13 @@ use crate::turn::Reading;
 /// of them must be blind, or all decided.
 pub(crate) async fn attempt(key: &Key<'_>, batch: &mut Vec<Job>) -> Result<(), Failure> {
     let mut reading = read(key, batch).await?;
-    if key.has_regions() && rewrites_string(key, &reading, batch) {
-        // A concurrent decided write would undo its lifetime. In a cut, it must go on all the same.
-        reading = Reading::decided(key, batch).await.unwrap_or(reading);
+    if rewrites_string(key, &reading, batch) {
+        // A decided write that it has not read would undo it. In a cut, it must go on all the same.
+        drop(reading);
+        reading = match Reading::decided_if_possible(key, batch).await? {
+            Some(decided) => decided,
+            None => Box::pin(read(key, batch)).await?,
+        };
     }
     let found = reading.found();
     if !check_after_read(batch, key, &reading.read, &found).await {
@@ -69,19 +75,26 @@ async fn read<'a>(key: &'a Key<'a>, batch: &[Job]) -> Result<Reading<'a>, Failur
     if has_regions || all().all(|it| it.overwrites() && !it.deletes()) {
         let read = key.read_for_write(key.get(), only_adds, deletes).await;
         let read = read.map_err(|error| Failure::Other(error.into()))?;
-        if has_regions || read.siblings.iter().all(|sibling| sibling.element.is_none()) {
+        if has_regions || !has_elements(&read) {
             return Ok(Reading::new(key, read));
         }
     }
     Reading::blind(key, batch, only_adds, deletes).await
 }
 
-/// Whether jobs without a turn would write a string that depends on the one that they have read.
+/// Whether blind jobs would write a string that depends on the one that they have read.
 fn rewrites_string(key: &Key<'_>, reading: &Reading<'_>, batch: &[Job]) -> bool {
-    if reading.has_turn() || batch.iter().all(|job| job.operations[0].overwrites()) {
+    if !batch.iter().all(Job::is_blind)
+        || batch.iter().all(|job| job.operations[0].overwrites())
+        || has_elements(&reading.read)
+    {
         return false;
     }
     let found = reading.found();
     let (draft, _) = run_first_jobs(&found, key.rules(&found), &operations(batch));
     !draft.is_overwritten && matches!(plan(&draft, None)[..], [Write::Put(..)])
+}
+
+fn has_elements(read: &Fetched) -> bool {
+    read.siblings.iter().any(|sibling| sibling.element.is_some())
 }

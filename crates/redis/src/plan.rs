@@ -106,7 +106,10 @@ fn put(draft: &Draft<'_>, value: &Value, ballot: Option<u64>) -> Write {
     if !draft.is_overwritten || ballot.is_some() {
         let Descent { rank, step } = draft.found.descent;
         let step = step.saturating_add(draft.is_replaced.into()).max(ballot.unwrap_or(0));
-        value.meta.insert(RANK.into(), Descent { rank, step }.to_string());
+        // Only its timestamp puts a blind value above the ballots that it has not read.
+        let has_step = ballot.is_some() || !draft.is_replaced;
+        let text = if has_step { Descent { rank, step }.to_string() } else { rank.to_string() };
+        value.meta.insert(RANK.into(), text);
     }
     Write::Put(value, lifetime_of_value(draft))
 }
@@ -254,7 +257,8 @@ pub(crate) mod tests {
         for (commands, ballot, expected) in [
             ("set k 2", None, None),
             ("expire k 50", None, Some("5.20")),
-            ("set k 2 keepttl", None, Some("5.21")),
+            ("expire k 50", Some(90), Some("5.90")),
+            ("set k 2 keepttl", None, Some("5")),
             ("incr k", Some(90), Some("5.90")),
             ("incr k", Some(10), Some("5.21")),
             ("get k, set k 2", Some(90), Some("5.90")),

@@ -1,7 +1,7 @@
 //! The read of a key and its write, in a turn of the key's leader
 //! (`docs/internals/protocols/turns.md`).
 
-use dynkv_client::proto::ContextToken;
+use dynkv_client::proto::{ContextToken, FailureCode};
 use dynkv_client::vclock::HybridTime;
 use dynkv_client::{Context, Error, Fetched, Turn, TurnRequest};
 
@@ -12,6 +12,9 @@ use crate::operation::Operation;
 use crate::plan::{Write, plan};
 use crate::reply::{Reply, TRY_AGAIN};
 use crate::store::{Failure, Key, Written, after_delete, map_context};
+
+/// For a moment, a stall can look like a cut. So blind jobs ask more than once for a ballot.
+const BALLOT_TRIES: usize = 2;
 
 /// A read on which a write may rest. Dropping it ends its turn.
 pub(crate) struct Reading<'a> {
@@ -29,6 +32,23 @@ impl<'a> Reading<'a> {
         let get = key.get().in_turn(request(true, jobs));
         let read = key.read_for_write(get, false, false).await;
         Ok(Reading::new(key, read.map_err(in_turn)?))
+    }
+
+    /// The same for blind jobs. `None` if the nodes find no majority for a ballot.
+    pub(crate) async fn decided_if_possible(
+        key: &'a Key<'a>,
+        jobs: &[Job],
+    ) -> Result<Option<Reading<'a>>, Failure> {
+        use FailureCode::{Quorum, Storage};
+        for _ in 0..BALLOT_TRIES {
+            let get = key.get().in_turn(request(true, jobs));
+            match key.read_for_write(get, false, false).await {
+                Ok(read) => return Ok(Some(Reading::new(key, read))),
+                Err(error) if matches!(error.code(), Some(Quorum | Storage)) => {}
+                Err(error) => return Err(in_turn(error)),
+            }
+        }
+        Ok(None)
     }
 
     /// Waits for a turn without a ballot.
