@@ -1,11 +1,13 @@
-"""Errors arrive unchanged in copies and in other processes."""
+"""Errors and results arrive unchanged in copies and in other processes."""
 
 import copy
 import multiprocessing
 import pickle
 import unittest
 
+import test_connections
 from support import PATIENCE_S, dynkv
+from test_connections import whole
 
 
 def errors():
@@ -33,6 +35,12 @@ def described(error):
     return type(error), str(error), error.args, fields
 
 
+def copies_of(thing):
+    protocols = range(pickle.HIGHEST_PROTOCOL + 1)
+    unpickled = [pickle.loads(pickle.dumps(thing, protocol)) for protocol in protocols]
+    return [copy.copy(thing), copy.deepcopy(thing), *unpickled]
+
+
 class Errors(unittest.TestCase):
     def test_every_class_has_an_example(self):
         items = [getattr(dynkv, name) for name in dynkv.__all__]
@@ -41,10 +49,7 @@ class Errors(unittest.TestCase):
 
     def test_copies_have_the_same_message_and_fields(self):
         for error in errors():
-            copies = [copy.copy(error), copy.deepcopy(error)]
-            for protocol in range(pickle.HIGHEST_PROTOCOL + 1):
-                copies.append(pickle.loads(pickle.dumps(error, protocol)))
-            for one in copies:
+            for one in copies_of(error):
                 self.assertEqual(described(one), described(error))
 
     def test_errors_arrive_in_the_parent_of_a_pool(self):
@@ -53,6 +58,21 @@ class Errors(unittest.TestCase):
                 with self.assertRaises(dynkv.Error) as raised:
                     pool.map_async(fail, [number]).get(PATIENCE_S)
                 self.assertEqual(described(raised.exception), described(error))
+
+
+class Results(unittest.TestCase):
+    gateway = test_connections.Connections.gateway
+
+    def bucket(self, answer):
+        store = dynkv.connect(f"http://{self.gateway(answer)}", token="secret")
+        self.addCleanup(store.close)
+        return store.bucket("b")
+
+    def test_copies_of_a_map_have_its_values(self):
+        answer = whole(b'{"context":"c","fields":{"f":{"values":["[1]"]}}}')
+        fields = self.bucket(answer).map("k").read()
+        for one in copies_of(fields):
+            self.assertEqual((one, one.values), (fields, {"f": [1]}))
 
 
 if __name__ == "__main__":

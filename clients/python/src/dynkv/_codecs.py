@@ -3,7 +3,7 @@
 from collections.abc import Buffer
 from typing import Any, Protocol, runtime_checkable
 
-from ._json import Json
+from . import _json
 
 
 @runtime_checkable
@@ -45,15 +45,13 @@ class _Bytes:
 
 
 #: Dictionaries, lists, strings, finite numbers, booleans and None.
-JSON: Codec[Any] = Json()
+JSON: Codec[Any] = _json.ORDINARY
 #: Strings.
 TEXT: Codec[str] = _Text()
 #: Bytes, unchanged.
 BYTES: Codec[bytes] = _Bytes()
 
-_VERBATIM_JSON: Codec[Any] = Json(is_verbatim=True)
-
 
 def for_editing[T](codec: Codec[T]) -> Codec[T]:
     """The codec with which `update` and `edit` read and write a value."""
-    return _VERBATIM_JSON if codec is JSON else codec
+    return _json.VERBATIM if codec is JSON else codec

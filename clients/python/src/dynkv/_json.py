@@ -96,6 +96,10 @@ class Json:
             ensure_ascii=False, sort_keys=not is_verbatim, separators=(",", ":")
         )
 
+    def __reduce__(self) -> str:
+        # The parser cannot be pickled, so `pickle` and `copy` refer to the instance by its name.
+        return "ORDINARY" if self is ORDINARY else "VERBATIM"
+
     def encode(self, value: Any) -> bytes:
         # This comes first because it refuses a cycle, on which the search would not end.
         text = self._encoder.encode(value)
@@ -133,3 +137,7 @@ class Json:
     def _name(self, name: Any) -> str:
         # Like the standard encoder, this also takes numbers, booleans and None as names.
         return self._encoder.encode(name if isinstance(name, str) else self._encoder.encode(name))
+
+
+ORDINARY = Json()
+VERBATIM = Json(is_verbatim=True)
