@@ -8,6 +8,7 @@ import unittest
 import test_connections
 from support import PATIENCE_S, dynkv
 from test_connections import whole
+from test_failures import EVENTS, change
 
 
 def errors():
@@ -73,6 +74,13 @@ class Results(unittest.TestCase):
         fields = self.bucket(answer).map("k").read()
         for one in copies_of(fields):
             self.assertEqual((one, one.values), (fields, {"f": [1]}))
+
+    def test_copies_of_an_event_have_no_token(self):
+        with self.bucket(EVENTS + change("a", "1")).watch() as watch:
+            event = next(watch)
+        for one in copies_of(event):
+            self.assertEqual((one.key, one.cursor, one.value), ("a", "1", [1]))
+        self.assertNotIn(b"secret", pickle.dumps(event))
 
 
 if __name__ == "__main__":

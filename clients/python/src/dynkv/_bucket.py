@@ -1,6 +1,7 @@
 """Reading and writing the keys of a bucket."""
 
 import contextlib
+import copy
 import os
 import random
 import time
@@ -525,10 +526,13 @@ class Bucket[T]:
     ) -> AsyncGenerator[Event[T]]:
         parameters = {"prefix": prefix or None, "skip_existing": skip_existing or None}
         received = messages(self._transport, f"/v1/watch/{self._quoted}", parameters, cursor)
+        # An event only decodes values. Without the connections and the token, it can be pickled.
+        decoder = copy.copy(self)
+        del decoder._transport
         async with contextlib.aclosing(received):
             async for one in received:
                 key = key_of(one.data) if one.kind == "change" else ""
-                yield Event(one.kind, one.cursor, key, self, one.data)
+                yield Event(one.kind, one.cursor, key, decoder, one.data)
 
     async def _run(self, one: Operation) -> dict[str, Any]:
         await _batch.run(self._transport, [one])
