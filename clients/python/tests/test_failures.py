@@ -131,6 +131,14 @@ class Streams(unittest.TestCase):
         watch.close()
         until(lambda: not reader.is_alive(), "the end of the thread")
 
+    def test_child_does_not_cut_the_watch_of_its_parent(self):
+        url = self.gateway(EVENTS + change("a", "1"), EVENTS + change("reconnected", "2"))
+        with self.bucket(url).watch() as watch:
+            next(watch)
+            self.assertTrue(test_connections.holds_in_child(lambda: watch.close() is None))
+            self.server.connections[0].wfile.write(change("b", "2"))
+            self.assertEqual(next(watch).key, "b")
+
     def test_streams_end_their_connections(self):
         async def cancel(stream):
             first = asyncio.Event()

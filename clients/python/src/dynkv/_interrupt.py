@@ -1,6 +1,7 @@
 """Ending a blocking watch from another thread than the one that waits for it."""
 
 import contextlib
+import os
 import socket
 import threading
 from collections.abc import Iterator
@@ -18,11 +19,13 @@ class Interrupt:
         self.is_set = False
         self._lock = threading.Lock()
         self._socket: socket.socket | None = None
+        self._pid = os.getpid()
 
     def set(self) -> None:
         with self._lock:
             self.is_set = True
-            if self._socket is not None:
+            # After a fork, a shutdown would also end the connection of the parent.
+            if self._socket is not None and self._pid == os.getpid():
                 with contextlib.suppress(OSError):
                     self._socket.shutdown(socket.SHUT_RDWR)
         self.follow(None)
@@ -36,6 +39,7 @@ class Interrupt:
             if connected is not None and not self.is_set:
                 # A duplicate: the reader may close its descriptor, whose number is then reused.
                 self._socket = socket.fromfd(connected.fileno(), connected.family, connected.type)
+                self._pid = os.getpid()
 
     @contextlib.contextmanager
     def applied(self) -> Iterator[None]:
