@@ -87,6 +87,29 @@ class PatchedFirst(unittest.TestCase):
         """
         self.assertEqual(self.printed(program, url), "a\n[]")
 
+    def test_child_takes_no_event_of_its_parent(self):
+        def send_event():
+            self.server.connections[0].wfile.write(change("b", "2"))
+            return whole(b"v")
+
+        # The watch of the child may use up answers when it reconnects.
+        url, _ = self.secure(EVENTS + change("a", "1"), send_event, *[whole(b"v")] * 9)
+        program = """
+            import os
+            watch = bucket.watch()
+            next(watch)
+            waiting = gevent.spawn(next, watch)
+            gevent.sleep(0)
+            if (child := os.fork()) == 0:
+                bucket.get("k")
+                gevent.sleep(0.05)
+                os._exit(0)
+            # The greenlets of the parent rest meanwhile.
+            gevent.monkey.get_original("os", "waitpid")(child, 0)
+            print(waiting.get(timeout=10).key)
+        """
+        self.assertEqual(self.printed(program, url), "b")
+
     def test_name_of_the_gateway_is_checked(self):
         url, _ = self.secure()
         program = """

@@ -110,6 +110,28 @@ class _Connection(Connection):
                     raise
 
 
+class _GreenletConnection(_Connection):
+    """A connection under gevent. Unlike a thread, a greenlet goes on in the child of a fork."""
+
+    def __init__(self, connected: socket.socket, timeout_s: float, pid: int) -> None:
+        super().__init__(connected, timeout_s)
+        self._pid = pid
+
+    async def _write(self, data: bytes) -> None:
+        self._check_process()
+        await super()._write(data)
+
+    async def _read(self) -> bytes:
+        # The fork may come during this wait, so the wait must not take the bytes.
+        self._in_time(functools.partial(self.socket.recv, 1), socket.MSG_PEEK)
+        self._check_process()
+        return await super()._read()
+
+    def _check_process(self) -> None:
+        if self._pid != os.getpid():
+            raise ConnectionError("the connection was opened before a fork")
+
+
 def _open(family: int, peer: Any, waits: Iterable[float]) -> socket.socket:
     opened = socket.socket(family)
     try:
@@ -133,6 +155,7 @@ class Blocking:
 
     async def connect(self, address: Address, timeout_s: float, gives_up: GivesUp) -> Connection:
         found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
+        pid = os.getpid()
         for family, _, _, _, peer in found[:-1]:
             with contextlib.suppress(OSError):
                 connected = _open(family, peer, ticks(timeout_s, gives_up))
@@ -141,7 +164,11 @@ class Blocking:
             connected = _open(found[-1][0], found[-1][4], ticks(timeout_s, gives_up))
         try:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            connection = _Connection(connected, timeout_s)
+            connection = (
+                _GreenletConnection(connected, timeout_s, pid)
+                if "gevent" in sys.modules
+                else _Connection(connected, timeout_s)
+            )
             await connection.shake_hands(address, gives_up)
             return connection
         except BaseException:
