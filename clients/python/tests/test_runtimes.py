@@ -249,6 +249,25 @@ class Wire(unittest.TestCase):
             self.bucket(f"http://{host}:7480", token="")
         self.bucket("http://localhost", "http://127.0.0.2", "http://[::1]", token="secret")
 
+    def test_fork_waits_for_a_step_of_a_handshake(self):
+        url, trust = self.secure(whole(b"v"))
+        wrap_bio, has_begun = trust.wrap_bio, threading.Event()
+        lock_of_openssl = threading.Lock()
+
+        def slowly(*args, **kwargs):
+            with lock_of_openssl:
+                has_begun.set()
+                time.sleep(0.1)
+            return wrap_bio(*args, **kwargs)
+
+        trust.wrap_bio = slowly
+        bucket = self.bucket(url, tls=trust, timeout_s=PATIENCE_S)
+        call = threading.Thread(target=bucket.get, args=["k"])
+        call.start()
+        self.addCleanup(call.join)
+        self.assertTrue(has_begun.wait(PATIENCE_S))
+        self.assertTrue(test_connections.holds_in_child(lambda: not lock_of_openssl.locked()))
+
     def test_tls_checks_the_authority_and_the_name(self):
         url, trust = self.secure()
         for bucket in (self.bucket(url), self.bucket(url.replace("localhost", "127.1"), tls=trust)):

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Protocol
 from urllib.parse import quote, urlsplit
 
+from ._fork import delaying_forks
 from ._reader import Reader
 
 #: The most bytes that one read of a socket returns.
@@ -95,10 +96,11 @@ class Connection(ABC):
         if address.tls is None:
             return
         self.gives_up = gives_up
-        tls = address.tls.wrap_bio(self._incoming, self._outgoing, server_hostname=address.host)
+        with delaying_forks():
+            tls = address.tls.wrap_bio(self._incoming, self._outgoing, server_hostname=address.host)
         self._tls = tls
         while True:
-            with contextlib.suppress(ssl.SSLWantReadError):
+            with delaying_forks(), contextlib.suppress(ssl.SSLWantReadError):
                 return tls.do_handshake()
             await self._exchange_records()
 
