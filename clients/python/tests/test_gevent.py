@@ -7,6 +7,7 @@ import subprocess
 import sys
 import textwrap
 import threading
+import time
 import unittest
 from pathlib import Path
 
@@ -109,6 +110,18 @@ class PatchedFirst(unittest.TestCase):
             print(waiting.get(timeout=10).key)
         """
         self.assertEqual(self.printed(program, url), "b")
+
+    def test_thread_of_the_system_shares_the_store(self):
+        def late():
+            # The call must wait, because only a wait needs the event loop of the thread.
+            time.sleep(0.1)
+            return whole(b"2")
+
+        url, _ = self.secure(whole(b"1"), late)
+        program = """
+            print(bucket.get("k"), gevent.get_hub().threadpool.apply(bucket.get, ["k"]))
+        """
+        self.assertEqual(self.printed(program, url), "b'1' b'2'")
 
     def test_name_of_the_gateway_is_checked(self):
         url, _ = self.secure()

@@ -12,6 +12,7 @@ import os
 import selectors
 import socket
 import sys
+import threading
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable
 from typing import Any
@@ -116,6 +117,11 @@ class _GreenletConnection(_Connection):
     def __init__(self, connected: socket.socket, timeout_s: float, pid: int) -> None:
         super().__init__(connected, timeout_s)
         self._pid = pid
+        self._thread_id = threading.get_native_id()
+
+    def suits_this_thread(self) -> bool:
+        # A socket of gevent can wait only in the system's thread that has made it.
+        return self._thread_id == threading.get_native_id()
 
     async def _write(self, data: bytes) -> None:
         self._check_process()
@@ -166,7 +172,7 @@ class Blocking:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             connection = (
                 _GreenletConnection(connected, timeout_s, pid)
-                if "gevent" in sys.modules
+                if type(connected).__module__.startswith("gevent.")
                 else _Connection(connected, timeout_s)
             )
             await connection.shake_hands(address, gives_up)

@@ -141,6 +141,9 @@ class Connection(ABC):
         """Whether TLS holds bytes that it has taken from the socket."""
         return self._tls is not None and bool(self._incoming.pending or self._tls.pending())
 
+    def suits_this_thread(self) -> bool:
+        return True
+
     def close(self) -> None:
         self.socket.close()
 
@@ -202,7 +205,8 @@ class Pool:
                 since, connection = self._idle.pop()
             except IndexError:
                 return None
-            if time.monotonic() - since < _IDLE_MAX_S and not has_ended(connection):
+            is_recent = time.monotonic() - since < _IDLE_MAX_S
+            if is_recent and connection.suits_this_thread() and not has_ended(connection):
                 return connection
             connection.close()
 
