@@ -249,6 +249,7 @@ class Wire(unittest.TestCase):
             self.bucket(f"http://{host}:7480", token="")
         self.bucket("http://localhost", "http://127.0.0.2", "http://[::1]", token="secret")
 
+    @mock.patch("dynkv._fork._WAIT_MAX_S", PATIENCE_S)
     def test_fork_waits_for_a_step_of_a_handshake(self):
         url, trust = self.secure(whole(b"v"))
         wrap_bio, has_begun = trust.wrap_bio, threading.Event()
