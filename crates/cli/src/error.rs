@@ -116,10 +116,7 @@ impl CliError {
             | CliError::ClusterFile(_)
             | CliError::Usage(_)
             | CliError::Value(
-                ValueError::NamesFile { .. }
-                | ValueError::DoubledAt
-                | ValueError::AttachedFile
-                | ValueError::Read { .. },
+                ValueError::LeadingAt | ValueError::AttachedFile | ValueError::Read { .. },
             )
             | CliError::Connect(ConnectError::ClusterFile(_) | ConnectError::NoSeeds { .. }) => {
                 Exit::Usage

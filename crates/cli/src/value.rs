@@ -3,12 +3,12 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use thiserror::Error;
 
-use crate::text::{bytes, quoted};
+use crate::text::bytes;
 
 /// The value argument of a command.
 #[derive(Debug, Args)]
@@ -52,19 +52,13 @@ impl ValueArgument {
             if value == "-" {
                 return Ok(OpenValue { what: "stdin".into(), reader: Box::new(io::stdin()) });
             }
-            check_unambiguous(&value.to_string_lossy())?;
+            // Its writer may mean `@FILE`, or an escaped `@`.
+            if value.as_encoded_bytes().starts_with(b"@") {
+                return Err(ValueError::LeadingAt);
+            }
         }
         let reader = Box::new(io::Cursor::new(value.into_encoded_bytes()));
         Ok(OpenValue { what: "the value".into(), reader })
-    }
-}
-
-/// Refuses text that its writer may mean as `@FILE`, or as an escaped `@`.
-fn check_unambiguous(text: &str) -> Result<(), ValueError> {
-    match text.strip_prefix('@') {
-        Some(rest) if rest.starts_with('@') => Err(ValueError::DoubledAt),
-        Some(path) if Path::new(path).exists() => Err(ValueError::NamesFile { path: path.into() }),
-        _ => Ok(()),
     }
 }
 
@@ -72,14 +66,9 @@ fn check_unambiguous(text: &str) -> Result<(), ValueError> {
 #[derive(Debug, Error)]
 pub(crate) enum ValueError {
     #[error(
-        "the value '@{path}' is ambiguous, because that file exists: write --file {} for its content, or -- before the value for this text",
-        quoted(.path)
+        "a value that begins with @ is ambiguous: write --file FILE for the content of a file, or -- before the value for this text"
     )]
-    NamesFile { path: String },
-    #[error(
-        "a value that begins with @@ is ambiguous: write -- before the value, and it is stored with each @ that it has"
-    )]
-    DoubledAt,
+    LeadingAt,
     #[error(
         "--file=FILE is ambiguous: write --file FILE for the content of a file, or -- before the value for this text"
     )]
@@ -124,8 +113,8 @@ mod tests {
 
     #[test]
     fn text_is_stored_as_it_is() {
-        let long = format!("@bob {}", "x".repeat(5000));
-        for value in ["2 apples", "", "a@b", "@", "@no-such-file", &long] {
+        let long = format!("bob {}", "x".repeat(5000));
+        for value in ["2 apples", "", "a@b", &long] {
             assert_eq!(text(value).open().unwrap().read("b", 9999).unwrap(), value.as_bytes());
         }
     }

@@ -97,8 +97,8 @@ fn text_names_no_file() {
         assert_eq!(stored("-"), "input");
         assert_eq!(stored("- --"), "input");
         assert_eq!(stored("--file private"), "secret");
-        assert_eq!(stored("@alice"), "@alice");
-        for text in ["@private", "@@private", "--file=private"] {
+        assert_eq!(stored("-- @alice"), "@alice");
+        for text in ["@private", "@missing", "@@private", "--file=private"] {
             let told = sh(&fleet, &format!("dyn {write} {text} 2>&1 || echo $?; dyn {read}"));
             assert!(told.contains("ambiguous") && told.contains("\n2\n@alice"), "{told}");
         }
