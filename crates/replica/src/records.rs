@@ -135,7 +135,12 @@ impl Records {
         new: &NewRecord,
     ) -> Result<RecordChange, StorageError> {
         let summary = RecordSummary { digest: new.record.digest()?, garbage: new.garbage };
-        tx.try_put(Space::Records, at.record.clone(), new.record.encode())?;
+        // The tombstone of a busy map keeps the ids of its changes, and so most of its length.
+        if new.weight.is_tombstone {
+            tx.try_put_tombstone(Space::Records, at.record.clone(), new.record.encode())?;
+        } else {
+            tx.try_put(Space::Records, at.record.clone(), new.record.encode())?;
+        }
         // The tree still counts a record that the disk has lost. The sizes may, too.
         let lost = if old.is_none() { self.trees.indexed(tx, at).ok().flatten() } else { None };
         let change = self.put_digest(tx, at, old.or(lost), summary);

@@ -1,6 +1,6 @@
 //! How many bytes a commit may write. This is only arithmetic.
 //!
-//! The rule looks at nothing but lengths, so it is the same for every kind of write.
+//! The rule looks at nothing but lengths, so it is the same for all writes but tombstones.
 
 use crate::DiskProblem;
 
@@ -12,7 +12,7 @@ pub(crate) const COMMIT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 const TOMBSTONE_BYTES_MAX: u64 = 1024;
 
 /// A longer value than this costs too much of the reserve, whatever it frees later.
-const FREEING_BYTES_MAX: u64 = 256 * 1024;
+pub(crate) const FREEING_BYTES_MAX: u64 = 256 * 1024;
 
 /// The bytes that still fit the disk.
 #[derive(Clone, Debug)]

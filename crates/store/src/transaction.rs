@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{
     Apply, COMMIT_BYTES_MAX, Done, KEY_BYTES_MAX, Space, StorageError, VALUE_BYTES_MAX,
-    room::{Room, frees},
+    room::{FREEING_BYTES_MAX, Room, frees},
 };
 
 /// Read access to committed data. A storage implementation passes it to [`Transaction::new`].
@@ -125,6 +125,31 @@ impl<'a> Transaction<'a> {
     /// [`StorageError::CommitFull`], [`StorageError::Refused`]. The operation's other writes stay.
     #[inline]
     pub fn try_put(&mut self, space: Space, key: Bytes, value: Bytes) -> Result<(), StorageError> {
+        self.put_if_it_fits(space, key, value, frees)
+    }
+
+    /// Like [`try_put`](Transaction::try_put), for a value that only notes a delete. A nearly full
+    /// disk takes it up to 256 KiB, whatever it replaces.
+    ///
+    /// # Errors
+    /// As [`try_put`](Transaction::try_put).
+    pub fn try_put_tombstone(
+        &mut self,
+        space: Space,
+        key: Bytes,
+        value: Bytes,
+    ) -> Result<(), StorageError> {
+        self.put_if_it_fits(space, key, value, |bytes, _| bytes <= FREEING_BYTES_MAX)
+    }
+
+    #[inline]
+    fn put_if_it_fits(
+        &mut self,
+        space: Space,
+        key: Bytes,
+        value: Bytes,
+        frees: fn(u64, u64) -> bool,
+    ) -> Result<(), StorageError> {
         if self.written_bytes >= COMMIT_BYTES_MAX {
             return Err(StorageError::CommitFull);
         }

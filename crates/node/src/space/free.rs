@@ -124,6 +124,7 @@ impl Pass<'_> {
         let Some(span) = Span::new(bits, partition) else { return Ok(()) };
         let (mut next, last) = (Some(span.first()), TreePosition(span.last()));
         let mut is_backlog = false;
+        let mut outcome = Ok(());
         while let Some(first) = next {
             let permit = self.permit(is_backlog).await;
             let read = move |replica: &Arc<Replica>| {
@@ -148,15 +149,16 @@ impl Pass<'_> {
                 }
             }
             is_backlog = due.len() > entries / BACKLOG_FRACTION;
-            self.free(&due, is_backlog).await?;
+            keep(&mut outcome, self.free(&due, is_backlog).await);
         }
-        Ok(())
+        outcome
     }
 
     /// The queue does not tell when a hint expires, so all hints of the range are read.
     async fn hints(&self, range: QueueRange) -> Result<(), StorageError> {
         let (target, cutoff_ms) = (range.target, self.cutoff_ms);
         let (mut next, mut is_backlog) = (Some(range.first), false);
+        let mut outcome = Ok(());
         while let Some(first) = next {
             let permit = self.permit(is_backlog).await;
             let read = move |replica: &Arc<Replica>| {
@@ -190,12 +192,14 @@ impl Pass<'_> {
             let due;
             (next, is_backlog, due) = self.core.read_apart(WORK, read).await??;
             drop(permit);
-            self.free(&due, is_backlog).await?;
+            keep(&mut outcome, self.free(&due, is_backlog).await);
         }
-        Ok(())
+        outcome
     }
 
+    /// Goes on after a refusal: a nearly full disk takes some hollow records, and not others.
     async fn free(&self, mut due: &[Due], is_backlog: bool) -> Result<(), StorageError> {
+        let mut outcome = Ok(());
         while !due.is_empty() {
             let _permit = self.permit(is_backlog).await;
             let mut piece = due[..due.len().min(self.core.background.piece(PAGE))].to_vec();
@@ -211,9 +215,9 @@ impl Pass<'_> {
             };
             let piece = self.core.read_apart(WORK, read).await?;
             due = &due[piece.len()..];
-            self.write(piece).await?;
+            keep(&mut outcome, self.write(piece).await);
         }
-        Ok(())
+        outcome
     }
 
     /// A backlog does not wait: expired values must go at the rate at which clients write them.

@@ -20,7 +20,7 @@ pub(super) struct Part {
 /// The size of a record, without its key. The default stands for no record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Weight {
-    pub(super) is_tombstone: bool,
+    pub(crate) is_tombstone: bool,
     /// The values that expire last, and the key with them.
     pub(super) last: Option<Part>,
     /// The other values. Most records have none, so that weighing them allocates nothing.

@@ -217,17 +217,33 @@ async fn merge_of_flushes_runs_on_a_full_disk() {
     eventually(|| (records.l0_table_count() == 0).then_some(()));
 }
 
-/// Tries to write `count` values of `bytes` in one operation. Returns the first refusal.
-async fn try_puts(storage: &FjallStorage, count: u32, bytes: usize) -> Result<(), StorageError> {
+/// Runs one operation, and returns its refusal.
+async fn try_to(
+    storage: &FjallStorage,
+    write: impl FnOnce(&mut Transaction<'_>) -> Result<(), StorageError> + Send + 'static,
+) -> Result<(), StorageError> {
     let (sender, outcome) = oneshot::channel();
-    let value = Bytes::from(vec![7; bytes]);
     let apply: Apply = Box::new(move |tx| {
-        let put = |key: u32| tx.try_put(Space::Records, key.to_string().into(), value.clone());
-        let tried = (0..count).try_for_each(put);
+        let tried = write(tx);
         Box::new(move |committed| drop(sender.send(committed.and(tried))))
     });
     storage.submit(Durability::Disk, apply)?;
     outcome.await.unwrap()
+}
+
+/// Tries to write `count` values of `bytes` in one operation. Returns the first refusal.
+async fn try_puts(storage: &FjallStorage, count: u32, bytes: usize) -> Result<(), StorageError> {
+    let value = Bytes::from(vec![7; bytes]);
+    try_to(storage, move |tx| {
+        (0..count)
+            .try_for_each(|key| tx.try_put(Space::Records, key.to_string().into(), value.clone()))
+    })
+    .await
+}
+
+async fn try_tombstone(storage: &FjallStorage, bytes: usize) -> Result<(), StorageError> {
+    let value = Bytes::from(vec![7; bytes]);
+    try_to(storage, |tx| tx.try_put_tombstone(Space::Records, "5".into(), value)).await
 }
 
 #[tokio::test]
@@ -242,6 +258,8 @@ async fn full_disk_takes_only_writes_that_free_space() {
     assert!(is_refused(try_puts(&storage, 1, 99_000).await), "a shorter context");
     assert_eq!(try_puts(&storage, 1, 40_000).await, Ok(()), "one of two siblings is gone");
     assert_eq!(try_puts(&storage, 2, 200).await, Ok(()), "tombstones");
+    assert_eq!(try_tombstone(&storage, 99_000).await, Ok(()), "the tombstone of a busy map");
+    assert!(is_refused(try_tombstone(&storage, 300_000).await), "a longer tombstone");
     leave_free(&levels, 0);
     assert!(is_refused(try_puts(&storage, 1, 200).await), "nothing fits");
     leave_free(&levels, 100 * MIB);

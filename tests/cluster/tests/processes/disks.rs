@@ -53,6 +53,10 @@ fn full_disk_accepts_deletes_and_recovers() {
     // With `pw=3`, a write succeeds only if the third node accepts it.
     fleet.run(&["bucket", "set", "strict", "w=3", "pw=3"]).ok();
     fleet.run(&["put", "strict/old", "value"]).ok();
+    // Its tombstone keeps the ids of these changes, and has more than 1 KiB.
+    for _ in 0..60 {
+        fleet.run(&["map", "assign", "strict/busy", "field", "value"]).ok();
+    }
     let watch = sick::watch(&fleet, "full");
     let ballast = fleet.path("data-n3/ballast");
     fill_up(&ballast, 1024 * 1024);
@@ -63,6 +67,7 @@ fn full_disk_accepts_deletes_and_recovers() {
     let refused = fleet.run(&["put", "strict/new", "value", "--timeout", "2s"]);
     assert!(refused.stderr.contains("nearly full"), "{}", refused.stderr);
     fleet.run(&["delete", "strict/old"]).ok();
+    fleet.run(&["delete", "strict/busy"]).ok();
     let snapshot = fleet.run(&["snapshot", "create", "s"]);
     assert!(snapshot.code == Some(3) && snapshot.stderr.contains("n3 "), "{snapshot:?}");
     assert!(String::from_utf8_lossy(&snapshot.stdout).contains("nearly full"), "{snapshot:?}");
