@@ -89,6 +89,8 @@ pub struct World {
     pub log: Log,
     /// Whether nodes start with anti-entropy.
     pub anti_entropy: bool,
+    /// The room for hints of each node that starts.
+    pub hint_bytes_max: u64,
     /// Number of zones, assigned to the nodes in turn; 0 for none.
     pub zones: usize,
     /// Number of machines, assigned to the nodes in turn; 0 if each node has its own.
@@ -146,6 +148,7 @@ impl World {
             hosts,
             log: Log::begin(),
             anti_entropy: true,
+            hint_bytes_max: dynkv_node::HINT_BYTES_MAX,
             zones: 0,
             machines: 0,
             respelled_seeds: false,
@@ -203,7 +206,7 @@ impl World {
             disk: label.id,
             version: host.version.into(),
         };
-        let hint_bytes_max = dynkv_node::HINT_BYTES_MAX;
+        let hint_bytes_max = self.hint_bytes_max;
         let level = host.level;
         let parts =
             Parts { endpoint, storage, env, info, seeds, hint_bytes_max, anti_entropy, level };

@@ -25,7 +25,7 @@ use crate::{
     moves::{
         admission::Admission,
         reconfig::Reconfiguration,
-        redundancy::{Laggards, RedundancyWatch},
+        redundancy::{Laggards, RedundancyWatch, Spread},
     },
     node::config::Parts,
     peers::{Peers, gossip::GossipState},
@@ -42,7 +42,7 @@ use crate::{
 /// speak in the name of a node that is started after it.
 pub(super) struct Tasks {
     core: Arc<Core>,
-    handles: [JoinHandle<()>; 31],
+    handles: [JoinHandle<()>; 32],
 }
 
 impl Drop for Tasks {
@@ -134,6 +134,7 @@ fn subsystems(core: Arc<Core>, seeds: &[String]) -> Server {
         admission: Arc::new(Admission::new(core.clone(), membership.clone())),
         redundancy: Arc::new(RedundancyWatch::new(core.clone(), anti_entropy.clone())),
         laggards: Arc::new(Laggards::load(core.clone())),
+        spread: Arc::new(Spread::load(core.clone(), anti_entropy.clone())),
         reconfig: Arc::new(reconfig),
         disk_report: Arc::new(DiskReport::new(core.clone(), gc.clone())),
         snapshots: Arc::new(SnapshotService::new(core.clone())),
@@ -206,6 +207,7 @@ fn spawn(
         tasks::spawn(server.membership.clone().find_founding()),
         tasks::spawn(server.redundancy.clone().declare_regions_ready(server.membership.clone())),
         tasks::spawn(server.laggards.clone().run()),
+        tasks::spawn(server.spread.clone().run()),
         tasks::spawn(server.transfers.clone().run()),
         tasks::spawn(server.snapshots.clone().run()),
         tasks::spawn(server.watches.clone().run()),

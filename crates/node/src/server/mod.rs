@@ -41,7 +41,7 @@ use crate::{
     moves::{
         admission::Admission,
         reconfig::Reconfiguration,
-        redundancy::{Laggards, RedundancyWatch},
+        redundancy::{Laggards, RedundancyWatch, Spread},
     },
     placement::exchange,
     repair::{anti_entropy::AntiEntropy, hints::HintDelivery, trees::TreeUpkeep},
@@ -66,6 +66,7 @@ pub(crate) struct Server {
     pub(crate) reconfig: Arc<Reconfiguration>,
     pub(crate) redundancy: Arc<RedundancyWatch>,
     pub(crate) laggards: Arc<Laggards>,
+    pub(crate) spread: Arc<Spread>,
     pub(crate) disk_report: Arc<DiskReport>,
     pub(crate) snapshots: Arc<SnapshotService>,
     pub(crate) watches: Arc<Watches>,
@@ -206,7 +207,7 @@ impl Server {
                 Ok(bare(status))
             }),
             HOLDING, Connect => inline(frame, responder, |request| {
-                Ok(bare(status::holding(core, &self.laggards, &request)))
+                Ok(bare(status::holding(core, &self.laggards, &self.spread, &request)))
             }),
             EXPIRING, Connect => inline(frame, responder, |request: proto::Expiring| {
                 let list = core.peers.revocations().expiring();

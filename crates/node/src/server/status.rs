@@ -18,7 +18,10 @@ use crate::{
     gc::GarbageCollector,
     membership::gossip::others,
     metrics::{CauseLabel, CredentialLabels, RegionLabel},
-    moves::{admission::is_disk_checked, redundancy::Laggards},
+    moves::{
+        admission::is_disk_checked,
+        redundancy::{Laggards, Spread},
+    },
     peers::expiry_s,
     placement::{all_placed, is_up, losses},
     repair::anti_entropy::AntiEntropy,
@@ -95,7 +98,12 @@ pub(super) fn status(core: &Core, started: Instant, gc_paused: String) -> Status
 }
 
 /// The state of this node's disk, and the replicas of some partitions.
-pub(super) fn holding(core: &Core, laggards: &Laggards, request: &Holding) -> HoldingReply {
+pub(super) fn holding(
+    core: &Core,
+    laggards: &Laggards,
+    spread: &Spread,
+    request: &Holding,
+) -> HoldingReply {
     let (view, storage) = (core.cluster.view(), &*core.replica.storage);
     // Before the mark of a refill, which a new disk gets just before it begins to serve.
     let is_serving = core.cluster.serving(&view).is_ok() && is_disk_checked(core, &view);
@@ -110,6 +118,7 @@ pub(super) fn holding(core: &Core, laggards: &Laggards, request: &Holding) -> Ho
         && core.cluster.awaits_most_hosts()
         && core.cluster.refused().is_none();
     reply.basis = Some(view.basis().clone());
+    reply.must_spread = spread.is_due(&view);
     laggards.report(&view, &mut reply);
     reply
 }

@@ -345,7 +345,8 @@ impl Buckets {
     pub fn fold(membership: &Membership) -> Buckets {
         let level = Features::of_entries(membership.other_entries()).level();
         let has_regions = !membership.regions().is_empty();
-        let quorum = default_quorum(level, has_regions, membership.replicas());
+        let replicas = membership.ring().members().len().min(membership.replicas().into());
+        let quorum = default_quorum(level, has_regions, replicas);
         let default = BucketProperties { r: quorum, w: quorum, dw: quorum, ..Default::default() };
         let mut buckets = Buckets { default, ..Buckets::default() };
         let mut n = membership.founding().map_or(membership.replicas(), |it| it.replicas);

@@ -13,15 +13,16 @@ pub const DEFAULT_QUORUM_MIN: u8 = 2;
 /// Dropping a bucket stores such a change, and so does the import of an export up to release 0.1.8.
 pub(crate) const UNCHOSEN: (u8, u8, u8) = (2, 2, 1);
 
-/// The `r` and `w` of a bucket that has chosen none.
+/// The `r` and `w` of a bucket that has chosen none. With fewer nodes than n, only these nodes
+/// count as `replicas`.
 ///
 /// With regions this is only the least value. A coordinator raises it to a majority of the replicas
 /// in the client's region.
-pub(crate) fn default_quorum(level: Level, has_regions: bool, n: u8) -> u8 {
+pub(crate) fn default_quorum(level: Level, has_regions: bool, replicas: usize) -> u8 {
     if level < Level::SAFETY || has_regions {
         return DEFAULT_QUORUM_MIN;
     }
-    DEFAULT_QUORUM_MIN.max(majority(n.into()) as u8)
+    DEFAULT_QUORUM_MIN.max(majority(replicas) as u8)
 }
 
 /// The quorums that an operator has chosen for a bucket. The other ones follow the cluster.

@@ -3,6 +3,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use dynkv_client::{Client, Error, ReplaceError};
+use dynkv_node::storage::Space;
 use dynkv_proto::{BucketLocalDecisions, Feature, Level};
 use dynkv_sim::{
     disk::{Sickness, Speed},
@@ -251,24 +252,74 @@ fn delete_finds_a_put_of_the_other_region_while_that_is_up() {
     });
 }
 
+/// Founds a cluster like the last release, and then gives all its nodes the present one.
+pub(crate) async fn upgrade(mut world: World, replicas: u8) -> World {
+    world.hosts.iter_mut().for_each(|host| host.level = Level::FLOOR);
+    world.create_cluster(16, replicas, 0).await;
+    for node in 0..world.hosts.len() {
+        world.stop(node).await;
+        world.hosts[node].level = Level::SAFETY;
+        world.start(node);
+    }
+    sleep(10 * SECOND).await;
+    world
+}
+
+pub(crate) async fn enable_safety(client: &Client) {
+    let safety = Feature::from_number(Level::SAFETY.0).unwrap();
+    client.propose(safety.to_change(), Vec::new()).await.unwrap();
+}
+
+#[test]
+fn verdicts_count_with_the_higher_w_only_when_earlier_writes_have_spread() {
+    simulate(async {
+        let mut world = World::new(1, 5);
+        world.anti_entropy = false;
+        world.hint_bytes_max = 0;
+        let mut world = upgrade(world, 5).await;
+        let client = world.client(5 * SECOND).await;
+        (2..5).for_each(|node| world.kill(node));
+        client.put("b", "k", "v").await.unwrap();
+        sleep(20 * SECOND).await;
+        (2..5).for_each(|node| world.start(node));
+        sleep(20 * SECOND).await;
+        let records = world.hosts.iter().map(|host| host.disk.content(Space::Records, &[]).len());
+        assert_eq!(Vec::from_iter(records), [1, 1, 0, 0, 0]);
+        enable_safety(&client).await;
+        let nodes = Vec::from_iter(world.hosts.iter().map(|host| host.id));
+        for round in 0.. {
+            assert!(round < 100, "the members do not pass");
+            sleep(SECOND / 5).await;
+            if client.holdings(&nodes, SECOND).await.out_of_touch().is_empty() {
+                break;
+            }
+        }
+        (0..2).for_each(|node| world.kill(node));
+        assert_eq!(client.get("b", "k").await.unwrap().value().unwrap(), "v");
+    });
+}
+
+#[test]
+fn defaults_count_only_the_replicas_that_have_a_node() {
+    simulate(async {
+        let mut world = World::new(1, 3);
+        world.create_cluster(16, 5, 0).await;
+        let client = world.client(5 * SECOND).await;
+        world.kill(0);
+        client.put("b", "k", "v").await.unwrap();
+        assert_eq!(client.get("b", "k").await.unwrap().value().unwrap(), "v");
+    });
+}
+
 #[test]
 fn higher_quorums_wait_for_the_level() {
     simulate(async {
-        let mut world = World::new(1, 5);
-        world.hosts.iter_mut().for_each(|host| host.level = Level::FLOOR);
-        world.create_cluster(16, 5, 0).await;
-        for node in 0..5 {
-            world.stop(node).await;
-            world.hosts[node].level = Level::SAFETY;
-            world.start(node);
-        }
-        sleep(10 * SECOND).await;
+        let mut world = upgrade(World::new(1, 5), 5).await;
         let client = world.client(5 * SECOND).await;
         check_fresh(&world, &client, &[0, 1, 2]).await;
         assert_eq!(client.view().buckets().get("b").w, 2);
 
-        let safety = Feature::from_number(Level::SAFETY.0).unwrap();
-        client.propose(safety.to_change(), Vec::new()).await.unwrap();
+        enable_safety(&client).await;
         sleep(10 * SECOND).await;
         assert_eq!(client.refresh().await.unwrap().buckets().get("b").w, 3);
         (0..3).for_each(|node| world.kill(node));
@@ -279,22 +330,13 @@ fn higher_quorums_wait_for_the_level() {
 #[test]
 fn local_decisions_wait_for_the_level() {
     simulate(async {
-        let mut world = World::new(1, 3);
-        world.hosts.iter_mut().for_each(|host| host.level = Level::FLOOR);
-        world.create_cluster(16, 3, 0).await;
-        for node in 0..3 {
-            world.stop(node).await;
-            world.hosts[node].level = Level::SAFETY;
-            world.start(node);
-        }
-        sleep(10 * SECOND).await;
+        let mut world = upgrade(World::new(1, 3), 3).await;
         let client = world.client(5 * SECOND).await;
         let change = BucketLocalDecisions::new("b", true).to_change();
         let refused = client.propose(change.clone(), Vec::new()).await.unwrap_err();
         assert!(refused.to_string().contains("`dyn cluster enable safety`"), "{refused}");
 
-        let safety = Feature::from_number(Level::SAFETY.0).unwrap();
-        client.propose(safety.to_change(), Vec::new()).await.unwrap();
+        enable_safety(&client).await;
         sleep(10 * SECOND).await;
         client.propose(change, Vec::new()).await.unwrap();
         sleep(10 * SECOND).await;

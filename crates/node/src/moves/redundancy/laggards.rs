@@ -220,6 +220,7 @@ async fn has_caught_up(core: &Core, view: &View, node: NodeId, may_refill: bool)
     let holding = ask(core, node, Holding::of(0..view.membership.partitions().get())).await?;
     Some(
         holding.is_serving
+            && !holding.must_spread
             && (may_refill || !holding.is_refilling)
             && holding.has_members_of(view.digest, view.basis())
             && has_present_quorums(view, &holding)

@@ -10,6 +10,7 @@ mod duties;
 mod laggards;
 mod refill;
 mod regions;
+mod spread;
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,7 +22,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use self::duties::Duties;
-pub(crate) use self::laggards::Laggards;
+pub(crate) use self::{laggards::Laggards, spread::Spread};
 use dynkv_datadir::{disk::is_refilling, folder::DataDir};
 use dynkv_store::DiskProblem;
 

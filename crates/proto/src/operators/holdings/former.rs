@@ -102,7 +102,7 @@ impl<'a> Replay<'a> {
         Counting {
             replicas,
             counts_nodes: hosts < self.n && hosts < self.hosts.len(),
-            default_w: default_quorum(self.level, self.has_regions, self.n as u8).into(),
+            default_w: default_quorum(self.level, self.has_regions, replicas).into(),
         }
     }
 }
@@ -161,7 +161,7 @@ impl FormerQuorums {
 
     /// Whether a minority of the replicas could acknowledge a write in a stage after the first
     /// `passed`, by a default that was below `default_w`. No move has spread such a write.
-    pub(super) fn has_had_minority(&self, passed: u32, default_w: usize) -> bool {
+    pub fn has_had_minority(&self, passed: u32, default_w: usize) -> bool {
         let mut stages = self.stages.iter().skip(passed as usize);
         stages.any(|stage| stage.default_w < default_w.min(majority(stage.replicas)))
     }

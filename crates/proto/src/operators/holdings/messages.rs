@@ -58,6 +58,8 @@ message! {
         /// The members that have [counted singly](crate::FormerQuorums::has_counted_singly), and
         /// that it has seen catch up since. `None` if the node does not watch for that.
         caught_up: Option<Vec<NodeId>> = None,
+        /// Whether it has yet to give a majority the writes from before the default `w` rose.
+        must_spread: bool = false,
     }
 }
 
