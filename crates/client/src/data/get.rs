@@ -288,7 +288,9 @@ impl Get {
                 (None, Some(TurnRequest { is_decided, bytes, if_exists })) => {
                     let is_first = attempts.count() == 0 && !inner.has_banned_a_home(partition);
                     let get = message.clone();
-                    Frame::new(&TakeTurn::new(get, is_decided, bytes, is_first, if_exists), body)
+                    let mut take = TakeTurn::new(get, is_decided, bytes, is_first, if_exists);
+                    take.distance_ms = inner.pool.farthest().as_millis() as u32;
+                    Frame::new(&take, body)
                 }
                 (Some(lifetime), _) => {
                     Frame::new(&Touch { get: message.clone(), lifetime, w, deadline_ms }, body)

@@ -26,6 +26,8 @@ pub(crate) struct Answer {
     usage: Option<Usage>,
     _in_flight: InFlight,
     lock: Option<KeyLock>,
+    /// Counts an ordered change among those of the [queues](super::queue::Queues::ordered).
+    pub(super) ordered: Option<Arc<()>>,
 }
 
 /// Counts a request as in progress until it is dropped.
@@ -55,6 +57,7 @@ impl Answer {
             usage,
             _in_flight: in_flight,
             lock: None,
+            ordered: None,
         }
     }
 

@@ -9,7 +9,10 @@
 //! state that it has read.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -57,6 +60,8 @@ pub(crate) struct Queues {
     pub(super) repairs: Queue,
     /// The turns that wait for their writes.
     pub(super) turns: OpenTurns,
+    /// Each ordered change that is not answered yet holds a clone.
+    pub(super) ordered: Arc<()>,
     /// The length of the latest record that was looked up or written.
     latest_bytes: AtomicUsize,
 }
@@ -68,6 +73,7 @@ impl Queues {
             gets: Queue::new(request_bytes_max / GET_FRACTION),
             repairs: Queue::new(WRITE_BYTES_MAX),
             turns: OpenTurns::default(),
+            ordered: Arc::default(),
             latest_bytes: AtomicUsize::new(0),
         }
     }

@@ -33,6 +33,8 @@ message! {
         is_first: bool,
         /// The gateway expects to write only if the key exists, or with `false`, if it is absent.
         if_exists: Option<bool>,
+        /// The gateway's round trip to the farthest node; 0 if all are near.
+        distance_ms: u32 = 0,
     }
 }
 
@@ -45,7 +47,7 @@ impl TakeTurn {
         is_first: bool,
         if_exists: Option<bool>,
     ) -> TakeTurn {
-        TakeTurn { get, is_decided, bytes, is_first, if_exists }
+        TakeTurn { get, is_decided, bytes, is_first, if_exists, distance_ms: 0 }
     }
 }
 

@@ -3,13 +3,16 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dynkv_client::{Client, Error, Fetched, Turn, TurnRequest};
-use dynkv_proto::{COUNTER_FIELD, FailureCode, Lifetime, Outcome};
+use dynkv_proto::{COUNTER_FIELD, FailureCode, Features, Level, Lifetime, Outcome};
 use dynkv_ring::Position;
 use dynkv_sim::world::{World, simulate};
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
-use crate::first_seeds;
+use crate::{
+    defaults::{enable_safety, upgrade},
+    first_seeds,
+};
 
 const BUCKET: &str = "redis";
 const KEY: &str = "k";
@@ -134,6 +137,22 @@ fn slow_gateway_without_a_rival_keeps_its_turn() {
             sleep(pause).await;
             assert_eq!(increment(&one, &read).await.is_ok(), is_done, "{pause:?}");
         }
+    });
+}
+
+#[test]
+fn far_gateway_keeps_its_turn_beside_a_near_one() {
+    simulate(async {
+        let Cluster { mut world, one, .. } = start(1).await;
+        let far = world.client(5 * SECOND).await;
+        world.network.move_far(world.latest_client_ip(), Duration::from_millis(150));
+        for _ in 0..30 {
+            sleep(SECOND).await;
+            far.get(BUCKET, KEY).at_leader().await.unwrap();
+        }
+        let read = decided(&far).await;
+        let near = async { increment(&one, &decided(&one).await).await };
+        assert_eq!(join(increment(&far, &read), near).await, (Ok(1), Ok(2)));
     });
 }
 
@@ -263,10 +282,9 @@ fn late_assignment_loses_against_a_later_one() {
     simulate(async {
         let Cluster { world, one, other, homes } = start(1).await;
         let late = try_turn(&one, false).await.unwrap();
-        world.set_paused(homes[0], true);
+        world.network.cut(world.latest_client_ip(), world.hosts[homes[0]].address.ip());
         let read = try_turn(&other, false).await.unwrap();
         change(&other, &read).assign("user", "later").await.unwrap();
-        world.set_paused(homes[0], false);
         sleep(SECOND / 10).await;
         change(&one, &late).assign("user", "late").await.unwrap();
         let map = decided(&one).await.map().unwrap();
@@ -310,5 +328,62 @@ fn ordered_change_of_an_old_gateway_is_refused_by_name() {
         let Cluster { world: _world, one, .. } = start(1).await;
         let refused = one.count(BUCKET, KEY, 1).in_order().await.unwrap_err();
         assert!(refused.to_string().contains("upgrade this gateway"), "{refused}");
+    });
+}
+
+/// Ordered increments wait for slow replicas while their leader enables `safety`.
+#[test]
+fn turns_begin_after_the_last_ordered_change() {
+    (0..4).for_each(|step| enable_between_ordered_changes(Duration::from_millis(500 + 12 * step)));
+}
+
+fn enable_between_ordered_changes(delay: Duration) {
+    simulate(async {
+        let mut world = upgrade(World::new(1, 3), 3).await;
+        let early = try_turn(&world.client(5 * SECOND).await, true).await;
+        assert_eq!(early.unwrap_err().outcome(), Outcome::NotDone);
+        let client = world.client(5 * SECOND).await;
+        let leader = client.view().ring().replicas(Position::of(BUCKET, KEY.as_bytes()))[0];
+        for host in world.hosts.iter().filter(|host| host.id != leader) {
+            world.network.slow_down(host.address.ip(), Duration::from_millis(10));
+        }
+        let in_order = async |begin_ms: u64| {
+            sleep(Duration::from_millis(begin_ms)).await;
+            let mut numbers = Vec::new();
+            while let Ok(stored) = client.count(BUCKET, KEY, 1).with_life(true).in_order().await {
+                numbers.extend(stored.count());
+                assert!(numbers.len() < 100, "the level does not arrive");
+            }
+            numbers
+        };
+        let (_, node) = world.running().find(|(id, _)| *id == leader).unwrap();
+        let in_turn = async {
+            while Features::fold(&node.history()).level() < Level::SAFETY {
+                sleep(Duration::from_millis(1)).await;
+            }
+            let read = decided(&client).await;
+            sleep(SECOND / 2).await;
+            increment(&client, &read).await.unwrap()
+        };
+        let switch = async {
+            sleep(delay).await;
+            join(enable_safety(&client), in_turn).await.1
+        };
+        let (ordered, number) = join(join_all([0, 10, 20, 30].map(in_order)), switch).await;
+        assert_eq!(ordered.concat().into_iter().max(), Some(number - 1), "{delay:?}");
+    });
+}
+
+/// The port of the last release takes an answer without sums for a refusal, and counts again.
+#[test]
+fn ordered_increment_at_a_fallback_is_answered_with_a_sum() {
+    simulate(async {
+        let mut world = upgrade(World::new(1, 3), 1).await;
+        let client = world.client(5 * SECOND).await;
+        let home = client.view().ring().replicas(Position::of(BUCKET, KEY.as_bytes()))[0];
+        world.kill(world.hosts.iter().position(|host| host.id == home).unwrap());
+        sleep(10 * SECOND).await;
+        assert_eq!(client.count(BUCKET, KEY, 1).await.unwrap().count(), None);
+        assert!(client.count(BUCKET, KEY, 1).in_order().await.unwrap().count().is_some());
     });
 }

@@ -34,12 +34,6 @@ pub(crate) fn change(
 ) -> Result<Write, Failure> {
     let (key, token, quorum) = check(core, context, &request.change)?;
     let has_safety = context.view.features.level() >= Level::SAFETY;
-    let is_ordered = request.is_ordered || request.expected_tag.is_some();
-    if has_safety && (is_ordered || request.unread.is_some()) {
-        let message = "a cluster with the feature safety takes no ordered changes: \
-            upgrade this gateway or client to dynkv 0.2";
-        return Err(failure(&context.view, FailureCode::Invalid, message.into()));
-    }
     let mut change = Change::new(request.change.id, request.delivery);
     change.spares_unread = request.spares_unread || has_safety && request.is_rewrite;
     let replaced = (!body.is_empty()).then(|| Replaced::decode(body)).transpose();

@@ -10,6 +10,7 @@
 //! Only the transaction sees the stored state. If that shows a [`Lack`], the write returns to the
 //! step that makes up for it.
 
+mod before_safety;
 mod catch_up;
 pub(super) mod check;
 pub(super) mod condition;
@@ -127,6 +128,9 @@ impl<'a> Steps<'a> {
         answer: &mut Answer,
     ) -> Result<SemaphorePermit<'q>, Failure> {
         let core = self.core;
+        if before_safety::is_ordered(&self.write.new.operation) {
+            before_safety::admit_ordered(core, self.context, answer)?;
+        }
         let is_conditional = self.write.new.operation.if_tag().is_some();
         if is_conditional {
             self.context.choose_voters(&self.write.key.bucket)?;
@@ -270,7 +274,10 @@ async fn acknowledge(
         core.metrics.puts_possible_duplicate.inc();
     }
     core.unusual_keys.note_tallies(&key.bucket, &key.key, &version.receipt);
-    sums::withhold_unwitnessed(&context, &place, &mut version);
+    // The port of the last release takes an answer without sums for a refusal, and counts again.
+    if !before_safety::is_ordered(&new.operation) {
+        sums::withhold_unwitnessed(&context, &place, &mut version);
+    }
     let local =
         version.receipt.dot.map(|dot| LocalVersion::new(core, &version, dot, place, outcome));
     let reply = PendingReply {

@@ -24,6 +24,7 @@ use crate::{
         read::merged::MergedRead,
         request::{Context, checked_key, effective_properties, failure},
         write::{
+            before_safety::until_ordered_changes_end,
             catch_up::{read_copies, store_read},
             check::{Write, write_quorum},
             condition::leader_ahead,
@@ -117,11 +118,13 @@ async fn read(
         it.r = get.r.unwrap_or(it.r);
         it.pr = get.pr.unwrap_or(it.pr.min(it.r));
     })?;
+    let travel = core.peers.travel_time(context.members.homes.iter().copied());
+    let travel = travel.max(Duration::from_millis(request.distance_ms.into()) * 3 / 2);
+    until_ordered_changes_end(core, context, TURN + 2 * travel).await?;
     lock_key(core, context, &write.key, answer).await?;
     let state_bytes = stored_bytes(core, context, &write.key).await;
     let entered = queues.writes.enter(state_bytes, context.deadline).await;
     let _permit = entered.ok_or_else(|| overloaded(core, context, "puts"))?;
-    let travel = core.peers.travel_time(context.members.homes.iter().copied());
     let transfer = LATE_PER_BYTE * request.bytes.saturating_add(state_bytes as u32);
     let lasts = TURN_MAX.min(TURN + 2 * travel + transfer);
     let mut leader = request.is_decided.then(|| Leader::of_turn(lasts));
