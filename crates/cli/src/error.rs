@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn bad_input_and_refusals_differ() {
         let exit = |error: CliError| error.exit();
-        assert_eq!(exit(ValueError::DoubledAt.into()), Exit::Usage);
+        assert_eq!(exit(ValueError::LeadingAt.into()), Exit::Usage);
         let too_large = ValueError::TooLarge { what: "stdin".into(), bucket: "b".into(), limit: 1 };
         assert_eq!(exit(too_large.into()), Exit::Refused);
         assert_eq!(exit(ConnectError::NoSeeds { cluster: "c".into() }.into()), Exit::Usage);
