@@ -37,13 +37,12 @@ pub(crate) struct Descent {
 }
 
 impl Descent {
-    /// Without a step, the metadata stands for the timestamp. Other clients can write metadata,
-    /// too, so it never raises a rank.
+    /// Other clients can write metadata, too, so it never raises a rank.
     fn of(value: &Sibling) -> Descent {
-        let time = value.time.as_u64();
-        let Some(text) = value.meta.get(RANK) else { return Descent { rank: time, step: 0 } };
+        let text = value.meta.get(RANK).map_or("", String::as_str);
         let (rank, step) = text.split_once('.').unwrap_or((text, ""));
-        Descent { rank: rank.parse().unwrap_or(time).min(time), step: step.parse().unwrap_or(time) }
+        let rank = value.time.as_u64().min(rank.parse().unwrap_or(u64::MAX));
+        Descent { rank, step: step.parse().unwrap_or(0) }
     }
 }
 

@@ -103,13 +103,11 @@ pub(crate) fn is_plain(value: &Value) -> bool {
 
 fn put(draft: &Draft<'_>, value: &Value, ballot: Option<u64>) -> Write {
     let mut value = value.clone();
-    if !draft.is_overwritten || ballot.is_some() {
+    // A blind `KEEPTTL` ranks like a plain `SET`, above the ballots that it has not read.
+    if !draft.is_replaced || ballot.is_some() {
         let Descent { rank, step } = draft.found.descent;
         let step = step.saturating_add(draft.is_replaced.into()).max(ballot.unwrap_or(0));
-        // Only its timestamp puts a blind value above the ballots that it has not read.
-        let has_step = ballot.is_some() || !draft.is_replaced;
-        let text = if has_step { Descent { rank, step }.to_string() } else { rank.to_string() };
-        value.meta.insert(RANK.into(), text);
+        value.meta.insert(RANK.into(), Descent { rank, step }.to_string());
     }
     Write::Put(value, lifetime_of_value(draft))
 }
@@ -258,7 +256,8 @@ pub(crate) mod tests {
             ("set k 2", None, None),
             ("expire k 50", None, Some("5.20")),
             ("expire k 50", Some(90), Some("5.90")),
-            ("set k 2 keepttl", None, Some("5")),
+            ("set k 2 keepttl", None, None),
+            ("set k 2 keepttl", Some(90), Some("5.90")),
             ("incr k", Some(90), Some("5.90")),
             ("incr k", Some(10), Some("5.21")),
             ("get k, set k 2", Some(90), Some("5.90")),

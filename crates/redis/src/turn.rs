@@ -39,12 +39,12 @@ impl<'a> Reading<'a> {
         key: &'a Key<'a>,
         jobs: &[Job],
     ) -> Result<Option<Reading<'a>>, Failure> {
-        use FailureCode::{Quorum, Storage};
+        use FailureCode::{Quorum, Stale, Storage};
         for _ in 0..BALLOT_TRIES {
             let get = key.get().in_turn(request(true, jobs));
             match key.read_for_write(get, false, false).await {
                 Ok(read) => return Ok(Some(Reading::new(key, read))),
-                Err(error) if matches!(error.code(), Some(Quorum | Storage)) => {}
+                Err(error) if matches!(error.code(), Some(Quorum | Stale | Storage)) => {}
                 Err(error) => return Err(in_turn(error)),
             }
         }

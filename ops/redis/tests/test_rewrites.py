@@ -33,9 +33,9 @@ class LostBallot(unittest.TestCase):
         meta = json.loads(self.dev.run(f"get redis/{key} --json"))["siblings"][0]["meta"]
         return map(int, meta["redis-rank"].split("."))
 
-    def check(self, command, before=lambda: None):
+    def check(self, command, before=lambda: None, ballot=None):
         rank, _ = self.time_of("k")
-        ballot, _ = self.time_of("clock")
+        ballot = ballot or next(self.time_of("clock"))
         before()
         self.assertIn(self.wire(command), ["OK", 1])
         self.dev.run(f"put redis/k 6 --blind --ttl 1000s --meta redis-rank={rank}.{ballot}")
@@ -46,13 +46,13 @@ class LostBallot(unittest.TestCase):
         for command in REWRITES:
             self.check(command)
 
-    def test_it_replaces_no_value_that_was_set_without_a_majority(self):
+    def test_no_ballot_replaces_a_value_that_was_set_without_a_majority(self):
         def stop():
             place = json.loads(self.dev.run("ring locate redis/k --json"))
             for home in place["home_replicas"][:2]:
                 self.dev.run(f"dev stop {home['node']} --graceful --dir dev")
 
-        self.check("SET k 100 KEEPTTL", stop)
+        self.check("SET k 100 KEEPTTL", stop, ballot=2**63)
 
 
 if IS_FULL:

@@ -13,7 +13,7 @@ use super::{
     unfinished::named_files,
     *,
 };
-use crate::write_durably;
+use crate::{Transaction, write_durably};
 
 const MIB: u64 = 1024 * 1024;
 
