@@ -381,14 +381,16 @@ fn messages_keep_their_numbers_and_bytes() {
     let members = vec![Holder { node: id("n1"), disk: 3 }];
     let mut held = HoldingReply::new([Configuration { partition: 1, epoch: 2, members }]);
     (held.is_serving, held.is_in_memory, held.sealed) = (true, true, (1..2).collect());
-    without(&mut pins, "HoldingReply", &held, &[FALSE, NULL, NULL, EMPTY, NULL]);
+    without(&mut pins, "HoldingReply", &held, &[FALSE, NULL, NULL, EMPTY, NULL, FALSE]);
     (held.is_restored, held.laggards) = (true, Some(vec![(id("n2"), 4)]));
-    without(&mut pins, "HoldingReply with laggards", &held, &[NULL, EMPTY, NULL]);
+    without(&mut pins, "HoldingReply with laggards", &held, &[NULL, EMPTY, NULL, FALSE]);
     held.basis = Some(Basis::of(&History::new(), &Buckets::default()));
     held.former_disks = vec![(Holder { node: id("n2"), disk: 5 }, 6)];
-    without(&mut pins, "HoldingReply with a basis", &held, &[NULL]);
+    without(&mut pins, "HoldingReply with a basis", &held, &[NULL, FALSE]);
     held.caught_up = Some(vec![id("n3")]);
-    message(&mut pins, "HoldingReply with members that have caught up", held);
+    without_flag(&mut pins, "HoldingReply with members that have caught up", &held);
+    held.must_spread = true;
+    message(&mut pins, "HoldingReply of a member that must spread its writes", held);
     for step in [EmptyingStep::Begin, EmptyingStep::Ask, EmptyingStep::End] {
         let mut track = TrackEmptying::new(step, "b", "p".into());
         track.ticket = Some(1);
@@ -580,8 +582,10 @@ fn messages_keep_their_numbers_and_bytes() {
     scope.turn = Some(turn);
     part(&mut pins, "Scope with a turn", scope);
     let source = &mut Source::default();
-    let take = TakeTurn::new(Sample::sample(source), true, 3, false, Some(true));
-    message(&mut pins, "TakeTurn", take);
+    let mut take = TakeTurn::new(Sample::sample(source), true, 3, false, Some(true));
+    without(&mut pins, "TakeTurn", &take, &[0]);
+    take.distance_ms = 150;
+    message(&mut pins, "TakeTurn of a far gateway", take);
     let reply = TakeTurnReply::new(Sample::sample(source), turn, Some(ballot.0), true, false);
     message(&mut pins, "TakeTurnReply", reply);
     message(&mut pins, "EndTurn", EndTurn { get: Sample::sample(source) });
