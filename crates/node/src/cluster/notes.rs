@@ -1,4 +1,4 @@
-//! What a node has found out about other nodes, as CBOR in the key space `meta`.
+//! The notes that a node keeps for its next start, as CBOR in the key space `meta`.
 
 use bytes::Bytes;
 use dynkv_store::{Space, Storage};
