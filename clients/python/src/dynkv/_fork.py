@@ -58,4 +58,6 @@ def _after_fork() -> None:
 
 # Windows has no fork.
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_STEPS.clear)
+    os.register_at_fork(
+        before=_before_fork, after_in_parent=_after_fork, after_in_child=_STEPS.clear
+    )
