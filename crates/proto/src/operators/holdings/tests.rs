@@ -179,6 +179,12 @@ fn host_that_has_counted_singly_must_catch_up() {
         holdings.awaits_voucher(&ids::<Vec<_>>("b1 b2"))
     };
     assert_eq!([None, Some(""), Some("b1 b2")].map(is_awaited), [false, true, false]);
+
+    // Only the host b is upgraded, so no other member will ever see b1 catch up.
+    let upgraded = told(enabled().then(set_w("1")), "a b1 b2 c", None);
+    let upgraded = upgraded.with("b1", |it| it.caught_up = Some(ids("b2")));
+    let upgraded = upgraded.with("b2", |it| it.caught_up = Some(ids("b1")));
+    assert!(!upgraded.holdings().awaits_voucher(&ids::<Vec<_>>("b2")));
 }
 
 /// Before the level, two of five replicas could acknowledge a write.
@@ -291,6 +297,19 @@ fn only_a_node_that_can_be_vouched_for_is_awaited() {
     };
     assert!(is_awaited("a c", 0));
     assert!(!is_awaited("a c", 1) && !is_awaited("a b", 0) && !is_awaited("c", 0));
+}
+
+#[test]
+fn nodes_that_leave_together_do_not_vouch_for_each_other() {
+    let is_awaited = |voucher: &str| {
+        let (all, leaving) = ("a1 a2 a3 b c", ids::<Vec<_>>("a1 a2 a3"));
+        let grown = Cluster::new("a1 a2 a3", 3).joined("b").joined("c").told(all, 2, "a1 b c");
+        let laggards = Vec::from_iter(leaving.iter().map(|node| (*node, 0)));
+        let grown = grown.with(all, |it| it.laggards = Some(laggards.clone()));
+        let grown = grown.with(voucher, |it| it.laggards = Some(vec![laggards[1]]));
+        grown.holdings().awaits_voucher(&leaving)
+    };
+    assert_eq!(["a2", "b"].map(is_awaited), [true, false]);
 }
 
 /// No reply says that its node is placed, because each may still have a partition to hand over.

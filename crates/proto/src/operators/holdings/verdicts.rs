@@ -166,14 +166,20 @@ impl Holdings {
     /// seen them catch up. That needs their own answers, and that of the other member.
     pub fn awaits_voucher(&self, nodes: &[NodeId]) -> bool {
         let vouches = |node: &NodeId| self.reply(node).is_some_and(|it| it.laggards.is_some());
-        let may_keep_lone_writes = nodes.iter().any(|node| self.may_keep_lone_writes(node));
-        let mut others = self.replies.iter().filter(|(other, _)| !nodes.contains(other));
+        // What these members have seen of each other leaves with them.
+        let mut rest = self.clone();
+        rest.replies.retain(|node, _| !nodes.contains(node));
+        let may_keep_lone_writes = nodes.iter().any(|node| rest.may_keep_lone_writes(node));
+        // A neighbour must catch up, too, and does not vouch for itself.
+        let hosts = self.by_host(nodes);
+        let is_apart = |other: &NodeId| !hosts.contains_key(&self.hosts.of(*other));
         nodes.iter().all(vouches)
             && self.missed_disks.is_empty()
-            && others.any(|(other, reply)| {
-                vouches(other) && (reply.caught_up.is_some() || !may_keep_lone_writes)
+            && rest.replies.iter().any(|(other, reply)| {
+                let sees_catch_up = reply.caught_up.is_some() && is_apart(other);
+                vouches(other) && (sees_catch_up || !may_keep_lone_writes)
             })
-            && self.rules_out_former_quorums(&self.buckets(), nodes) != Answer::Yes
+            && rest.rules_out_former_quorums(&self.buckets(), nodes) != Answer::Yes
     }
 
     /// The most lenient counting that a member may still use, if it is not the present one.
