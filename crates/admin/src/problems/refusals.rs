@@ -35,6 +35,7 @@ fn problem(count: u64, latest: &RefusedCommand) -> Problem {
         text::utc(latest.latest_ms),
     );
     let remedy = match code.as_str() {
+        _ if reason.contains("`dyn cluster enable") => "enable the feature, if it is still off",
         "UNSUPPORTED" => "change the application or its library (docs/redis.md lists what works)",
         "LIMIT" => "let the application stay within that limit, or raise it with `dyn bucket set`",
         "OOM" => "delete keys, or raise the quota with `dyn bucket set`",
@@ -72,5 +73,13 @@ mod tests {
         assert_eq!([set.severity, hset.severity], [Warning, Advice]);
         assert!(set.text.contains("SET in bucket 'cache' 11 times"), "{set}");
         assert!(set.text.ends_with("LIMIT too large 7"), "{set}");
+    }
+
+    #[test]
+    fn missing_feature_is_not_the_fault_of_the_application() {
+        let mut report = report(1, "EVAL", 1);
+        report.code = "UNSUPPORTED".into();
+        report.reason = "scripts need a feature: run `dyn cluster enable safety`".into();
+        assert!(problem(1, &report).help.starts_with("enable the feature"));
     }
 }
