@@ -2,12 +2,12 @@
 //!
 //! A repetition adds a *mark* to the context: an entry that names its put, with the counter 1.
 //! Clients get that entry with the counter 2, and their next write stores it. From then on, every
-//! merge drops the copies of that put.
+//! merge drops the copies of that put whose writers have read only earlier marks.
 //!
-//! Invariant: a state has no copy whose mark has the counter 2, and only a write whose writer has
-//! read that put, or has got its answer, stores this counter.
+//! Invariant: a state has no such copy whose mark has the counter 2, and only a write whose writer
+//! has read that put, or has got its answer, stores this counter.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dynkv_vclock::{CausalContext, Dot};
 use xxhash_rust::xxh3::xxh3_64;
@@ -83,7 +83,7 @@ impl PutMark {
         context.merge(&CausalContext::from_parts([(self.0, REPLACED)], []));
     }
 
-    /// The marks in `context`, sorted by their names.
+    /// The marks in `context`, sorted by their names, and then by their times.
     pub(crate) fn all_in(context: &CausalContext<Actor>) -> impl Iterator<Item = PutMark> {
         context.vector().filter_map(|(actor, _)| PutMark::of(actor))
     }
@@ -93,6 +93,11 @@ impl PutMark {
         let raised = context.vector().filter(|(_, counter)| *counter >= REPLACED);
         raised.filter_map(|(actor, _)| PutMark::of(actor))
     }
+}
+
+/// The time of the latest mark in `context`.
+pub(crate) fn latest_ms(context: &CausalContext<Actor>) -> Option<u64> {
+    PutMark::all_in(context).map(PutMark::time_ms).max()
 }
 
 /// Removes the marks for which `is_meant` is true.
@@ -161,10 +166,13 @@ impl State {
 
     /// Removes the copies of replaced puts. Their dots stay in the context.
     pub(crate) fn drop_replaced_puts(&mut self) {
-        let names: Vec<u64> = PutMark::replaced_in(self.context()).map(PutMark::name).collect();
-        if !names.is_empty() {
-            let is_replaced = |name: u64| names.binary_search(&name).is_ok();
-            self.siblings.retain(|dot, it| !name_of_copy(dot, it).is_some_and(is_replaced));
+        let marks = PutMark::replaced_in(self.context());
+        let times: BTreeMap<u64, u64> = marks.map(|mark| (mark.name(), mark.time_ms())).collect();
+        if !times.is_empty() {
+            self.siblings.retain(|dot, version| {
+                let mark_ms = name_of_copy(dot, version).and_then(|name| times.get(&name));
+                mark_ms.copied() <= version.after_mark_ms()
+            });
         }
     }
 }

@@ -32,6 +32,9 @@ const LIFE: &str = "\0life";
 /// The name under which the copy of a resumed put has the name of its mark.
 const READ: &str = "\0read";
 
+/// The name under which a version has the time of the latest mark in its writer's context.
+const AFTER_MARK: &str = "\0after";
+
 /// The name that marks the setting of a map's lifetime. It is an element without a field's name.
 const SETTING: &str = "\0setting";
 
@@ -227,6 +230,15 @@ impl Version {
         self.meta.insert(READ.into(), name.to_string());
     }
 
+    /// The time of the latest [mark](crate::PutMark) that its writer has read.
+    pub(crate) fn after_mark_ms(&self) -> Option<u64> {
+        self.meta.get(AFTER_MARK)?.parse().ok()
+    }
+
+    pub(crate) fn set_after_mark_ms(&mut self, time_ms: u64) {
+        self.meta.insert(AFTER_MARK.into(), time_ms.to_string());
+    }
+
     /// Whether the value has expired, and a replica has freed its bytes.
     pub fn is_hollow(&self) -> bool {
         self.value.is_empty() && self.meta.contains_key(HOLLOW)
@@ -312,7 +324,8 @@ impl VersionHeader {
         version: &Version,
         has_own_lifetime: bool,
     ) -> VersionHeader {
-        let mut header = VersionHeader::without(dot, version, &[HOLLOW, EXPIRES, LIFE, READ]);
+        let hidden = [HOLLOW, EXPIRES, LIFE, READ, AFTER_MARK];
+        let mut header = VersionHeader::without(dot, version, &hidden);
         if has_own_lifetime
             && version.is_element()
             && (version.expires_ms().is_some() || version.life() > 0)

@@ -102,9 +102,7 @@ pub(super) fn apply(
     put_marks::add_to_write(&mut covered, &state, &marks);
     let time = writer.time_after(state.latest_time());
     let mut version = Version { time, ..put.version.clone() };
-    if let Some(name) = put_marks::read_name(put, facts) {
-        version.set_read_name(name);
-    }
+    put_marks::add_to_version(&mut version, put, facts);
     if put.keeps_touches {
         let replaced = state.siblings().iter().filter(|(dot, _)| covered.contains(dot));
         let expiries = replaced.map(|(_, it)| it.expires_ms());

@@ -1,14 +1,14 @@
 //! The [marks](PutMark) that a put stores, and those that its answer contains.
 //!
-//! Invariant: a mark removes a copy only if the context of that copy was read before the mark was
-//! made. Otherwise two repetitions could read and replace each other's put, and leave nothing.
+//! Invariant: a mark removes a copy only if it is later than each mark in the context of that copy.
+//! Otherwise the attempts of two puts could read and replace each other's put, and leave nothing.
 
 use std::borrow::Cow;
 
 use dynkv_vclock::CausalContext;
 
 use crate::{
-    Actor, Conflict, Facts, PUT_MARKS_MAX, Put, PutMark, Refusal, Repetition, State,
+    Actor, Conflict, Facts, PUT_MARKS_MAX, Put, PutMark, Refusal, Repetition, State, Version,
     put_mark::{self, name_of, name_of_read},
 };
 
@@ -21,9 +21,24 @@ impl Put {
 }
 
 /// The name of the put's copy, if it may replace what the first attempt has not read.
-pub(super) fn read_name(put: &Put, facts: &Facts) -> Option<u64> {
+fn read_name(put: &Put, facts: &Facts) -> Option<u64> {
     let may_differ = put.repetition == Some(Repetition::Resumed) && !put.seen.is_empty();
     (may_differ && put.adds_marks(facts)).then(|| name_of_read(put.version.put_id, &put.seen))
+}
+
+/// Notes in the put's version which marks may remove it.
+pub(super) fn add_to_version(version: &mut Version, put: &Put, facts: &Facts) {
+    if let Some(name) = read_name(put, facts) {
+        version.set_read_name(name);
+    } else if let Some(time_ms) = put_mark::latest_ms(&put.seen) {
+        version.set_after_mark_ms(time_ms);
+    }
+}
+
+/// A time by which a new mark removes the earlier copies, even if this replica's time is behind.
+fn time_of_new_mark(state: &State, put: &Put, facts: &Facts) -> u64 {
+    let latest_ms = put_mark::latest_ms(&put.seen).max(put_mark::latest_ms(state.context()));
+    facts.now_ms().max(latest_ms.map_or(0, |time_ms| time_ms + 1))
 }
 
 /// The put's own marks: those that the state has, or new ones for a repetition.
@@ -36,7 +51,7 @@ pub(super) fn own(state: &State, put: &Put, facts: &Facts) -> Result<Vec<PutMark
             if PutMark::all_in(state.context()).count() >= PUT_MARKS_MAX {
                 return Err(Refusal::MarkLimit { limit: PUT_MARKS_MAX });
             }
-            own.push(PutMark::new(name, facts.now_ms()));
+            own.push(PutMark::new(name, time_of_new_mark(state, put, facts)));
         }
     }
     Ok(own)

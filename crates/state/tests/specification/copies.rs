@@ -141,18 +141,30 @@ fn mark_goes_by_its_age_and_leaves_the_tombstone() {
 /// Runs the attempts of puts without a context: each reads at its replica, and replaces what it
 /// finds. Returns the merged replicas.
 fn after_attempts(conflict: Conflict, steps: &[(usize, Option<u128>)]) -> State {
-    let (mut replicas, mut begun) = <([State; 3], Vec<u128>)>::default();
+    after_late_attempts(conflict, steps, [0; 5], [0; 3])
+}
+
+/// So many repetitions have overtaken the first attempt of each put, and the time of each replica is
+/// so far behind.
+fn after_late_attempts(
+    conflict: Conflict,
+    steps: &[(usize, Option<u128>)],
+    overtaking: [usize; 5],
+    behind_ms: [u64; 3],
+) -> State {
+    let (mut replicas, mut attempts) = <([State; 3], [usize; 5])>::default();
     for (now_ms, &(at, id)) in (NOW_MS..).zip(steps) {
         let Some(id) = id else {
             replicas[at].merge(replicas[(at + 1) % 3].clone(), conflict);
             continue;
         };
-        let attempt = if begun.contains(&id) { repetition } else { put };
+        let is_first = attempts[id as usize] == overtaking[id as usize];
+        let attempt = if is_first { put } else { repetition };
         let attempt = Operation::Put(attempt(id, replicas[at].context_at(now_ms)));
-        let mut facts = Facts::at(now_ms);
+        let mut facts = Facts::at(now_ms - behind_ms[at]);
         facts.conflict = conflict;
         replicas[at].write(&attempt, &facts, Actor(at as u64 + 1, 0)).unwrap();
-        begun.push(id);
+        attempts[id as usize] += 1;
     }
     let mut all = State::default();
     replicas.into_iter().for_each(|replica| _ = all.merge(replica, conflict));
@@ -163,6 +175,28 @@ fn after_attempts(conflict: Conflict, steps: &[(usize, Option<u128>)]) -> State 
 fn repetitions_that_read_each_other_both_stay() {
     let steps = [(0, 1), (1, 2), (0, 1), (1, 2), (1, 1), (0, 2)].map(|(at, id)| (at, Some(id)));
     assert_eq!(ids(&after_attempts(Conflict::Siblings, &steps)), [1, 2], "no value is left");
+}
+
+/// Each side of a cut has the repetition of one put, and then gets the first attempt of the other.
+#[test]
+fn late_attempts_that_read_each_other_leave_one() {
+    let steps = [(0, 1), (1, 2), (1, 1), (0, 2)].map(|(at, id)| (at, Some(id)));
+    for (behind_ms, left) in [(0, &[1][..]), (1, &[1, 2]), (2, &[2])] {
+        let state = after_late_attempts(Conflict::Siblings, &steps, [1; 5], [0, behind_ms, 0]);
+        assert_eq!(ids(&state), left, "late attempts leave no value");
+    }
+}
+
+#[test]
+fn mark_is_later_than_those_that_its_put_has_read() {
+    let (_, mut first) = two_copies();
+    let (mut behind, read) = (State::default(), first.context_at(NOW_MS));
+    write(&mut first, 2, put(2, read.clone())).unwrap();
+    let again = Operation::Put(repetition(2, read));
+    let answer = behind.write(&again, &Facts::at(0), Actor(3, 0)).unwrap();
+    write(&mut behind, 3, put(3, answer.context)).unwrap();
+    first.merge(behind, Conflict::Siblings);
+    assert_eq!(ids(&first), [3], "a slow clock keeps a copy");
 }
 
 #[test]
@@ -200,9 +234,12 @@ proptest! {
     fn attempts_leave_a_value(
         is_lww: bool,
         steps in vec((0..3_usize, prop::option::weighted(0.85, 1..5_u128)), 0..24),
+        overtaking in prop::array::uniform5(0..3_usize),
+        behind_ms in prop::array::uniform3(0..10_u64),
     ) {
         let conflict = if is_lww { Conflict::Lww } else { Conflict::Siblings };
         let has_put = steps.iter().any(|(_, id)| id.is_some());
-        prop_assert_eq!(after_attempts(conflict, &steps).is_absent(), !has_put);
+        let state = after_late_attempts(conflict, &steps, overtaking, behind_ms);
+        prop_assert_eq!(state.is_absent(), !has_put);
     }
 }
