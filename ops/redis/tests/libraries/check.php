@@ -147,5 +147,9 @@ $unknown_cursor = 123456789;
 same(Redis::connection('cache')->client()->scan($unknown_cursor), false);
 same([Cache::get('a'), Cache::get('b')], ['first', 'second']);
 
-// phpredis would hide an error of ZSCAN, so the port ends the connection.
-throws('Connection lost', fn () => Cache::tags('t')->flush());
+// phpredis would hide an error of ZSCAN, so the port ends the connection. Its message depends on
+// whether that happens before it begins to read.
+$message = thrown(fn () => Cache::tags('t')->flush());
+if (!in_array($message, ['Connection lost', 'socket error on read socket'], true)) {
+    throw new Error("expected the end of the connection, found '$message'");
+}
