@@ -62,7 +62,7 @@ fn context_from_before_the_mark_replaces_both_copies() {
 
 #[test]
 fn repetition_that_has_read_itself_removes_nothing() {
-    let (mut first, mut second) = two_copies();
+    let (mut first, second) = two_copies();
     let read = second.context_at(NOW_MS);
     let refusal = write(&mut State::default(), 3, repetition(1, read.clone()));
     assert_eq!(refusal, Err(Refusal::MissingAttempt), "a put is stored after its own repetition");
@@ -70,8 +70,13 @@ fn repetition_that_has_read_itself_removes_nothing() {
     let mut renewing = Facts::at(NOW_MS);
     // The bucket has become one with `lww` since.
     (renewing.conflict, renewing.renews) = (Conflict::Lww, true);
-    second.write(&Operation::Put(repetition(1, read)), &renewing, Actor(2, 0)).unwrap();
-    assert_eq!((ids(&first), ids(&second)), (vec![1], vec![1]), "a put removes itself");
+    let mut before_the_mark = read.clone();
+    PutMark::remove_from(&mut before_the_mark);
+    for seen in [read, before_the_mark] {
+        let mut second = second.clone();
+        second.write(&Operation::Put(repetition(1, seen)), &renewing, Actor(2, 0)).unwrap();
+        assert_eq!((ids(&first), ids(&second)), (vec![1], vec![1]), "a put removes itself");
+    }
 }
 
 #[test]
