@@ -149,8 +149,8 @@ fn after_attempts(conflict: Conflict, steps: &[(usize, Option<u128>)]) -> State 
     after_late_attempts(conflict, steps, [0; 5], [0; 3])
 }
 
-/// So many repetitions have overtaken the first attempt of each put, and the time of each replica is
-/// so far behind.
+/// So many repetitions have overtaken the first attempt of each put, and the time of each replica
+/// is so far behind.
 fn after_late_attempts(
     conflict: Conflict,
     steps: &[(usize, Option<u128>)],
