@@ -244,6 +244,7 @@ proptest! {
     ) {
         let conflict = if is_lww { Conflict::Lww } else { Conflict::Siblings };
         let has_put = steps.iter().any(|(_, id)| id.is_some());
+        prop_assert_eq!(after_attempts(conflict, &steps).is_absent(), !has_put);
         let state = after_late_attempts(conflict, &steps, overtaking, behind_ms);
         prop_assert_eq!(state.is_absent(), !has_put);
     }

@@ -302,7 +302,8 @@ fn only_a_node_that_can_be_vouched_for_is_awaited() {
 #[test]
 fn nodes_that_leave_together_do_not_vouch_for_each_other() {
     let is_awaited = |voucher: &str| {
-        let (all, leaving) = ("a1 a2 a3 b c", ids::<Vec<_>>("a1 a2 a3"));
+        let all = "a1 a2 a3 b c";
+        let leaving = ids::<Vec<_>>("a1 a2 a3");
         let grown = Cluster::new("a1 a2 a3", 3).joined("b").joined("c").told(all, 2, "a1 b c");
         let laggards = Vec::from_iter(leaving.iter().map(|node| (*node, 0)));
         let grown = grown.with(all, |it| it.laggards = Some(laggards.clone()));

@@ -166,7 +166,7 @@ impl Holdings {
     /// seen them catch up. That needs their own answers, and that of the other member.
     pub fn awaits_voucher(&self, nodes: &[NodeId]) -> bool {
         let vouches = |node: &NodeId| self.reply(node).is_some_and(|it| it.laggards.is_some());
-        // What these members have seen of each other leaves with them.
+        // A later backup will lack the replies of these members, so they do not count.
         let mut rest = self.clone();
         rest.replies.retain(|node, _| !nodes.contains(node));
         let may_keep_lone_writes = nodes.iter().any(|node| rest.may_keep_lone_writes(node));
