@@ -2,10 +2,18 @@
 
 use std::{net::SocketAddr, time::Instant};
 
-use dynkv_tests::{http::request, limits::keep_real_limits, process::Process, wait::WAIT_MAX};
+use dynkv_tests::{
+    http::request,
+    limits::keep_real_limits,
+    process::Process,
+    wait::{WAIT_MAX, eventually},
+};
 use serde_json::{Value, json};
 
-use crate::dev::{Home, stop};
+use crate::{
+    dev::{Home, stop},
+    survival::runtime,
+};
 
 fn members(state: &Value, list: &str, member: &str) -> Vec<Value> {
     state[list].as_array().unwrap().iter().map(|it| it[member].clone()).collect()
@@ -117,7 +125,7 @@ fn wiped_and_new_nodes_copy_their_data() {
     let told = home.run(&["dev", "add"]).ok();
     let pace = || home.json(&["transfers", "pace", "--node", "n4"])["nodes"][0].clone();
     let is_fast = async || (pace()["background_share"] == 20).then_some(());
-    crate::survival::runtime().block_on(dynkv_tests::wait::eventually("n4 has the pace", is_fast));
+    runtime().block_on(eventually("n4 has the pace", is_fast));
     assert!(told.contains("n4 joins the cluster\nit has its share of the data after"), "{told}");
     assert_eq!(members(&home.json(&["ring", "show"]), "members", "node").len(), 4);
     stop(dev);
@@ -129,10 +137,9 @@ fn wiped_and_new_nodes_copy_their_data() {
     let plan = home.json(&["cluster", "plan", "--leave", "n4"]);
     let plan = plan["plan"].as_str().unwrap();
     home.run(&["cluster", "apply", "--leave", "n4", "--plan", plan]).ok();
-    let give_up = Instant::now() + WAIT_MAX;
-    while members(&home.json(&["dev", "status"]), "nodes", "node").len() == 4 {
-        assert!(Instant::now() < give_up, "n4 does not leave");
-    }
+    runtime().block_on(eventually("n4 has left", async || {
+        (members(&home.json(&["dev", "status"]), "nodes", "node").len() == 3).then_some(())
+    }));
     home.run(&["dev", "start", "n4"]).fails(3, "there is no node n4");
     stop(dev);
 }
