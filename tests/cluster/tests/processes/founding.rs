@@ -2,10 +2,10 @@
 
 use dynkv_tests::{
     process::{Process, command, run},
-    wait::{POLL_INTERVAL, WAIT_MAX, eventually},
+    wait::{POLL_INTERVAL, WAIT_MAX},
 };
 
-use crate::{DYN, fleet::Fleet, survival::runtime};
+use crate::{DYN, fleet::Fleet};
 
 /// Two operators create the cluster at the same time, with different settings.
 #[test]
@@ -85,18 +85,16 @@ fn empty_disk_does_not_take_over_the_cluster() {
     for node in 1..3 {
         fleet.nodes[node] = Some(start(&fleet, node));
     }
-    runtime().block_on(eventually("the disks are full again", async || {
-        if fleet.run(&["transfers"]).stdout.starts_with(b"nothing moves: every") {
-            return Some(());
-        }
+    let begun = std::time::Instant::now();
+    while !fleet.run(&["transfers"]).stdout.starts_with(b"nothing moves: every") {
         for key in ["a", "b", "c"] {
             let got = fleet.run(&["get", key, "--timeout", "1s"]);
             assert!(got.stdout == b"v" || got.code != Some(1), "{key}: {got:?}");
         }
         // This is refused until the partitions wait for both disks.
         fleet.run(&["cluster", "accept-loss", "n2", "n3"]);
-        None
-    }));
+        assert!(begun.elapsed() < WAIT_MAX, "the disks are not full again");
+    }
     fleet.run(&["get", "a", "--pr", "3", "-r", "3"]).ok();
 }
 
